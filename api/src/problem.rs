@@ -5,7 +5,7 @@
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use hedgerow_admin::{AdminError, ErrorCode};
+use hedgerow_admin::{AdminError, ErrorCode, Interface};
 use hedgerow_protocol::ObjectError;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -21,6 +21,7 @@ pub(crate) struct Problem {
     status: StatusCode,
     code: &'static str,
     detail: String,
+    field: Option<String>,
 }
 
 /// An error (RFC 9457). After a 4xx status nothing has changed.
@@ -43,11 +44,17 @@ pub(crate) struct ProblemBody {
     /// The cause, for people. It may quote the request.
     #[schema(example = "no virtual disk is called \"db-1\"")]
     detail: String,
+    /// The keys, joined by dots, of a value in the body that has the wrong form. `detail` then
+    /// starts with them and a colon.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, example = "qos.max_iops")]
+    field: Option<String>,
 }
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, code: &'static str, detail: impl Into<String>) -> Self {
-        let mut detail = detail.into();
+        let detail: String = detail.into();
+        let mut detail = Interface::Rest.phrase(&detail);
         if detail.len() > DETAIL_BYTES_MAX {
             detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
             detail.push_str("...");
@@ -56,12 +63,21 @@ impl Problem {
             status,
             code,
             detail,
+            field: None,
         }
     }
 
     /// The request does not have the form that the OpenAPI document gives.
     pub(crate) fn malformed(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "malformed", detail)
+    }
+
+    /// As [`Problem::malformed`], for the value at `field` of the body.
+    pub(crate) fn malformed_field(field: Option<String>, detail: String) -> Self {
+        Self {
+            field,
+            ..Self::malformed(detail)
+        }
     }
 
     /// The request is well-formed, but a value is not allowed.
@@ -119,12 +135,7 @@ impl From<AdminError> for Problem {
             // A code that is not listed here promises nothing about the outcome.
             _ => (StatusCode::SERVICE_UNAVAILABLE, "unknown_outcome"),
         };
-        // The node's message names the flag of the command line.
-        let detail = match error.code {
-            ErrorCode::BlockedByTrash => error.message.replace("--purge", "?purge=true"),
-            _ => error.to_string(),
-        };
-        Self::new(status, code, detail)
+        Self::new(status, code, error.to_string())
     }
 }
 
@@ -154,6 +165,7 @@ impl IntoResponse for Problem {
             status: self.status.as_u16(),
             code: self.code.into(),
             detail: self.detail.clone(),
+            field: self.field.clone(),
         };
         let mut response = (self.status, axum::Json(body)).into_response();
         let headers = response.headers_mut();
@@ -198,6 +210,13 @@ mod tests {
             assert_eq!(serde_json::json!(code), problem.code);
             assert_eq!(problem.status.is_client_error(), refusals.contains(&code));
         }
+    }
+
+    #[test]
+    fn a_refusal_names_the_query_parameter_and_not_the_flag() {
+        let text = "destroy it now (CLI: --purge) (REST: ?purge=true)";
+        let problem = Problem::from(AdminError::new(ErrorCode::BlockedByTrash, text));
+        assert_eq!(problem.detail, "destroy it now (REST: ?purge=true)");
     }
 
     #[test]

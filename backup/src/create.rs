@@ -266,7 +266,7 @@ impl Repository {
         if let Some(label) = former.as_ref().filter(|_| found.is_none() && !is_full) {
             return Err(BackupError::not_found(format!(
                 "{label} was backed up to {at}, but there is no repository now. Mount its file \
-                 system, or add --full to begin a new one"
+                 system, or begin a new one with a full backup (CLI: --full) (REST: full)"
             )));
         }
         if found.is_none() && !is_full {
@@ -372,7 +372,8 @@ impl Job<'_> {
             .map(ByteCount)
         {
             Some(bytes) => Err(BackupError::invalid(format!(
-                "{bytes} of {} is lost; --skip-lost backs that up as zeros",
+                "{bytes} of {} is lost; a backup that skips lost data has zeros there (CLI: \
+                 --skip-lost) (REST: skip_lost)",
                 self.disk.name
             ))),
             None => Ok(()),

@@ -43,8 +43,8 @@ pub(crate) async fn for_backup(
         Err(error) if error.code == ErrorCode::Invalid && is_full => None,
         Err(error) if error.code == ErrorCode::Invalid => {
             return Err(BackupError::invalid(format!(
-                "the key of the earlier backups of {} cannot be used: {error}. A backup with --full \
-                 begins with a new key",
+                "the key of the earlier backups of {} cannot be used: {error}. A full backup \
+                 begins with a new key (CLI: --full) (REST: full)",
                 disk.name
             )));
         }

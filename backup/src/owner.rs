@@ -47,8 +47,8 @@ impl Origin {
                 let (name, moved) = (&source.name, "has had another tenant since the backup");
                 let reason = unusable.as_ref().map_or_else(String::as_str, |_| moved);
                 return Err(BackupError::invalid(format!(
-                    "{name} {reason}: choose the owner of the copy with --tenant NAME or --tenant \
-                     none (REST: tenant)"
+                    "{name} {reason}: choose the owner of the copy (CLI: --tenant NAME or \
+                     --tenant none) (REST: tenant)"
                 )));
             }
         };
@@ -103,7 +103,7 @@ impl Origin {
         if !self.is_same_cluster && !spec.data_centres.is_empty() {
             return Err(BackupError::invalid(format!(
                 "{} was kept within the data centres {} of another cluster: choose those of the \
-                 copy with --data-centres NAMES or --data-centres any (REST: data_centres)",
+                 copy (CLI: --data-centres NAMES or --data-centres any) (REST: data_centres)",
                 source.name,
                 spec.data_centres.join(", ")
             )));

@@ -142,8 +142,8 @@ fn with_data_centre_advice(error: BackupError, inherits_data_centres: bool) -> B
         BackupError::Request(AdminError { code, message })
             if inherits_data_centres && message.contains("data centre") =>
         {
-            let advice = "the copy has the original's data centres unless --data-centres names \
-                          others, or `any`";
+            let advice = "the copy has the original's data centres unless you choose others, or \
+                 any (CLI: --data-centres) (REST: data_centres)";
             AdminError::new(code, format!("{message}; {advice}")).into()
         }
         other => other,
@@ -214,8 +214,8 @@ impl Reader<'_> {
 fn not_restored(id: &str, problem: &str, may_skip: bool) -> BackupError {
     let advice = match may_skip {
         true => {
-            ". Restore an earlier backup, or the rest of this one with --skip-damaged (REST: \
-             skip_damaged)"
+            ". Restore an earlier backup, or skip the damaged data of this one (CLI: \
+             --skip-damaged) (REST: skip_damaged)"
         }
         false => "",
     };

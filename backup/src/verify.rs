@@ -323,7 +323,8 @@ impl<'a> Checker<'a> {
         };
         if let Err(error) = recorded {
             self.warning = Some(format!(
-                "the result was not recorded, so make the next backup with --full: {error}"
+                "the result was not recorded, so make the next backup a full one (CLI: --full) \
+                 (REST: full): {error}"
             ));
         }
         Ok(value)

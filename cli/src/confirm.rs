@@ -72,7 +72,8 @@ pub(crate) fn ask_warned(
 /// Prints `warnings` on standard error, which leaves the output that scripts read as it is.
 pub(crate) fn warn(warnings: &[String]) {
     for warning in warnings {
-        eprintln!("warning: {}", printable(warning));
+        let warning = hedgerow_admin::Interface::CommandLine.phrase(warning);
+        eprintln!("warning: {}", printable(&warning));
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::process::ExitCode;
 
-use hedgerow_admin::{AdminError, ErrorCode};
+use hedgerow_admin::{AdminError, ErrorCode, Interface};
 use serde_json::json;
 
 use crate::render::{self, printable};
@@ -55,7 +55,7 @@ pub(crate) fn tell(error: &anyhow::Error, in_json: bool) -> ExitCode {
 fn report(error: &anyhow::Error, in_json: bool) -> (String, u8) {
     let code = error.downcast_ref::<AdminError>().map(|error| error.code);
     let exit = code.map_or(EXIT_OTHER, exit_code);
-    let message = format!("{error:#}");
+    let message = Interface::CommandLine.phrase(&format!("{error:#}"));
     // Waiting does not help a cluster that needs a recovery.
     let remedy = code
         .and_then(remedy)
@@ -110,6 +110,16 @@ mod tests {
 
     fn in_json(error: &anyhow::Error) -> Value {
         serde_json::from_str(&report(error, true).0).unwrap()
+    }
+
+    #[test]
+    fn a_refusal_names_the_flag_and_not_the_query_parameter() {
+        let text = "destroy it now (CLI: --purge) (REST: ?purge=true)";
+        let error = AdminError::new(ErrorCode::BlockedByTrash, text).into();
+        assert_eq!(
+            report(&error, false).0,
+            "hedgerow: destroy it now (--purge)"
+        );
     }
 
     #[test]

@@ -26,7 +26,7 @@ const QUIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Of a server's reply, which is stored and shown.
 const ERROR_CHARACTERS_MAX: usize = 300;
 
-const SECURITY_HINT: &str = "Check that --security fits the port";
+const SECURITY_HINT: &str = "Check that the kind of security (CLI: --security) fits the port";
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 

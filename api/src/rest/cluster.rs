@@ -148,8 +148,8 @@ async fn change_settings(
     let is_unconfirmed = change.lock_override == Some(Some(false)) && !change.force;
     if is_unconfirmed && caller.client.settings().await?.settings.lock_override != Some(false) {
         return Err(Problem::force_required(
-            "turning lock_override off cannot be undone: nobody can then delete or revert a bucket \
-             until its locks have ended; set \"force\": true to confirm",
+            "turning the override of object locks off cannot be undone: nobody can then delete or \
+             revert a bucket until its locks have ended; confirm that (REST: \"force\": true)",
         ));
     }
     Ok(Json(

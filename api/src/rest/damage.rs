@@ -187,7 +187,7 @@ struct Acceptance {
 async fn accept_loss(caller: Caller, Body(loss): Body<AcceptedLoss>) -> Result<Response, Problem> {
     if !loss.force {
         return Err(Problem::force_required(
-            "this cannot be undone: confirm with \"force\": true",
+            "this cannot be undone: confirm it (REST: \"force\": true)",
         ));
     }
     let (before, mut logs) = (caller.client.damaged_disks().await, Vec::new());

@@ -305,7 +305,7 @@ impl Resize {
                 false => "discards the data beyond the new size",
             };
             return Err(Problem::force_required(format!(
-                "shrinking {} from {} to {} bytes {effect}; set \"force\": true to do so",
+                "shrinking {} from {} to {} bytes {effect}; confirm that (REST: \"force\": true)",
                 disk.name, disk.size_bytes, self.size_bytes
             )));
         }

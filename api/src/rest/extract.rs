@@ -117,7 +117,8 @@ pub(super) async fn json(request: Request) -> Result<Value, Problem> {
 
 /// `body` as a `T`.
 pub(super) fn form<T: DeserializeOwned>(body: &Value) -> Result<T, Problem> {
-    strict::read(body).map_err(|mismatch| Problem::malformed(mismatch.to_string()))
+    strict::read(body)
+        .map_err(|mismatch| Problem::malformed_field(mismatch.field(), mismatch.to_string()))
 }
 
 fn is_json(headers: &HeaderMap) -> bool {

@@ -298,7 +298,7 @@ async fn write_image(
 fn unused(details: DiskDetails) -> Result<Disk, Problem> {
     match details.clients.iter().flatten().next() {
         Some(host) => Err(Problem::force_required(format!(
-            "{} is in use by {}; add &force=true to write to it anyway",
+            "{} is in use by {}; you can write to it anyway (REST: &force=true)",
             details.disk.name, host.name
         ))),
         None => Ok(details.disk),

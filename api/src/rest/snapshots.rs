@@ -243,7 +243,7 @@ async fn delete_snapshot(
     check_seen(&caller.client, &snapshot)?;
     if !snapshot.holds.is_empty() && !query.force {
         return Err(Problem::force_required(format!(
-            "{} is held by {}; remove its holds, or add ?force=true to delete it anyway",
+            "{} is held by {}; remove its holds, or delete it anyway (REST: ?force=true)",
             snapshot.label(),
             snapshot.holds.join(", ")
         )));
@@ -429,7 +429,7 @@ async fn remove_hold(
     check_seen(client, &snapshot)?;
     let consequence = client.release_consequence(&snapshot, &path.hold);
     if let Some(consequence) = consequence.filter(|_| !query.force) {
-        let text = format!("{consequence} Add ?force=true to confirm");
+        let text = format!("{consequence} Confirm that (REST: ?force=true)");
         return Err(Problem::force_required(text));
     }
     client.set_hold(&snapshot, &path.hold, false).await?;

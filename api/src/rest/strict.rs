@@ -24,6 +24,13 @@ pub(super) struct Mismatch {
     message: String,
 }
 
+impl Mismatch {
+    /// The keys that lead to the value, unless it is the whole body.
+    pub(super) fn field(&self) -> Option<String> {
+        (!self.path.is_empty()).then(|| self.path.clone())
+    }
+}
+
 impl de::Error for Mismatch {
     fn custom<T: Display>(message: T) -> Self {
         let (path, message) = (String::new(), message.to_string());

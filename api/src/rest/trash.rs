@@ -175,7 +175,7 @@ impl DeleteQuery {
         mut warnings: Vec<String>,
     ) -> Result<Response, Problem> {
         let deleted = result.map_err(|error| {
-            let detail = format!("{error}; add ?force=true to delete it anyway");
+            let detail = format!("{error}; you can delete it anyway (REST: ?force=true)");
             match error.code {
                 ErrorCode::InUse if !self.force => Problem::force_required(detail),
                 ErrorCode::Held if !self.force => AdminError::new(error.code, detail).into(),

@@ -246,7 +246,7 @@ fn some_disks<'a>(
     let more = found.count() as u64;
     if more > 0 {
         let text = format!(
-            "likewise {}: see `disk_health` in --json",
+            "likewise {} (CLI: see `disk_health` in --json) (REST: see disk_health)",
             counted(more, "more disk")
         );
         findings.push((health, text));

@@ -32,6 +32,7 @@ mod health;
 mod history;
 mod host;
 mod host_certificates;
+mod interface;
 mod issued;
 mod kms;
 mod last_known;
@@ -91,6 +92,7 @@ pub use health::{Health, USED_PERCENT_WARNING};
 pub use history::{History, HistorySeries, Period};
 pub use host::NodeHost;
 pub use host_certificates::*;
+pub use interface::Interface;
 pub use issued::{Suspended, SuspendedKind};
 pub use kms::{
     KeyHolders, KeyRotation, KmsNode, KmsNodeState, KmsSecrets, KmsStatus, METADATA_BACKUP,

@@ -132,7 +132,7 @@ fn only_entry(mut found: Vec<TrashedDisk>, wanted: &str) -> Result<TrashedDisk, 
         let describe = |one: &TrashedDisk| format!("{} (deleted at {})", one.id, one.deleted_at);
         let newest = found.iter().take(CANDIDATES_NAMED_MAX).map(describe);
         let message = format!(
-            "the trash has {} entries {wanted}: choose one with --id, such as {}",
+            "the trash has {} entries {wanted}: choose one by its id (CLI: --id), such as {}",
             found.len(),
             Vec::from_iter(newest).join(", ")
         );
@@ -140,8 +140,8 @@ fn only_entry(mut found: Vec<TrashedDisk>, wanted: &str) -> Result<TrashedDisk, 
     }
     found.pop().ok_or_else(|| {
         let message = format!(
-            "the trash has no entry {wanted}; `hedgerow trash list` shows what it has, and \
-             `hedgerow audit` what has expired or was purged"
+            "the trash has no entry {wanted}; the audit log says what has expired or was purged \
+             (CLI: `hedgerow trash list`, `hedgerow audit`)"
         );
         AdminError::new(ErrorCode::NotFound, message)
     })

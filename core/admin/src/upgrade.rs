@@ -119,7 +119,8 @@ impl FeatureLevels {
     /// [`ErrorCode::InUse`] naming the first such host, else [`ErrorCode::Unavailable`] naming the
     /// nodes that have told their level but not their hosts.
     pub fn check_hosts(&self) -> Result<(), AdminError> {
-        const OVERRIDE: &str = "--cut-off-hosts (REST: `cut_off_hosts`) upgrades all the same";
+        const OVERRIDE: &str = "you can upgrade all the same, and cut hosts off (CLI: \
+             --cut-off-hosts) (REST: cut_off_hosts)";
         if let [first, others @ ..] = &self.refused_hosts[..] {
             let more = match others.len() {
                 0 => String::new(),

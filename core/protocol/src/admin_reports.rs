@@ -182,7 +182,7 @@ impl LevelReport {
         }
         if !silent.is_empty() {
             reasons.push(format!(
-                "no answer from {} (--ignore-down leaves out nodes that are marked down)",
+                "no answer from {} (CLI: --ignore-down leaves out nodes that are marked down)",
                 silent.join(", ")
             ));
         }

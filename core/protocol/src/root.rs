@@ -486,8 +486,8 @@ pub enum RootRefusal {
     },
     /// Lift the protection first.
     #[error(
-        "disk {name} is protected against deleting and shrinking; \
-         `hedgerow disk set {name} --protect false` lifts that"
+        "disk {name} is protected against deleting and shrinking: turn its protection off first \
+         (CLI: `hedgerow disk set {name} --protect false`)"
     )]
     Protected {
         /// The disk's name.

@@ -99,8 +99,10 @@ impl AdminClient {
     pub async fn find_destination(&self, name: &str) -> Result<Destination, AdminError> {
         let mut all = self.destinations().await?.into_iter();
         all.find(|one| one.name == name).ok_or_else(|| {
-            let text =
-                format!("no destination is called {name}; `hedgerow destination list` shows them");
+            let text = format!(
+                "no destination is called {name} (CLI: `hedgerow destination list` shows \
+                     them)"
+            );
             AdminError::new(ErrorCode::NotFound, text)
         })
     }

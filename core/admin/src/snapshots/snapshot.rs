@@ -407,7 +407,7 @@ impl AdminClient {
             Err(error) if error.code == ErrorCode::NeedsUpgrade && takes_undo => {
                 let message = format!(
                     "{error}. An older node takes no snapshot that undoes a revert: take one \
-                     yourself, and add --no-undo"
+                     yourself, and revert without another (CLI: --no-undo) (REST: ?undo=false)"
                 );
                 Err(AdminError::new(ErrorCode::NeedsUpgrade, message))
             }

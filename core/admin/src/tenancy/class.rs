@@ -142,7 +142,8 @@ impl AdminClient {
     pub async fn show_class(&self, name: &str) -> Result<Class, AdminError> {
         let mut classes = self.list_classes().await?.into_iter();
         classes.find(|class| class.name == name).ok_or_else(|| {
-            let message = format!("no class is called {name:?}; `hedgerow class list` shows them");
+            let message =
+                format!("no class is called {name:?} (CLI: `hedgerow class list` shows them)");
             AdminError::new(ErrorCode::NotFound, message)
         })
     }

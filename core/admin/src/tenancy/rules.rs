@@ -172,7 +172,7 @@ impl DiskAccessChange {
         }
         let lists = [
             ("initiators", self.initiators.as_ref().map(Vec::len)),
-            ("ip_ranges", self.ip_ranges.as_ref().map(Vec::len)),
+            ("IP ranges", self.ip_ranges.as_ref().map(Vec::len)),
             ("exports", self.exports.as_ref().map(Vec::len)),
         ];
         let empty = lists.iter().find(|(_, length)| *length == Some(0));

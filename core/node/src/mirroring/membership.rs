@@ -19,8 +19,8 @@ pub(super) async fn create_disks(
     // Under two names, a command that is copied to the other cluster would hit the wrong mirror.
     if (driver.control.mirrors().await?.iter()).any(|it| it.name == name && it.id != mirror.id) {
         return Err(failed(format!(
-            "another mirror is called {name}: delete that one, or create this one again with \
-             another --name"
+            "another mirror is called {name}: delete that one, or create this one again under \
+             another name (CLI: --name)"
         )));
     }
     let added = driver

@@ -126,7 +126,8 @@ async fn health_stays_ok_but_names_the_nodes_that_a_disk_of_two_copies_needs() {
     write_each_container(&admin, &disk).await;
     cluster.env.sleep(A_WHILE).await;
     let warning = check(&machines, Health::Ok, &["n1", "n2"]).await;
-    let is_true = warning.contains("`--replication-factor` of db") && !warning.contains("Wait");
+    let advice = "more copies of db (CLI: --replication-factor)";
+    let is_true = warning.contains(advice) && !warning.contains("Wait");
     assert!(is_true, "{warning}");
 }
 

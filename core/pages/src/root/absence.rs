@@ -141,14 +141,16 @@ pub fn check_removal(
     if view.liveness_of(record) == Liveness::Up {
         if record.state != NodeState::Draining {
             return Err(format!(
-                "{name} is up and not drained: drain it first with `hedgerow drain {name} --wait`. \
-                 If it has just stopped, wait until `hedgerow status` shows it as down"
+                "{name} is up and not drained: drain it first (CLI: `hedgerow drain {name} \
+                 --wait`). If it has just stopped, wait until it is shown as down (CLI: \
+                 `hedgerow status`)"
             ));
         }
         let is_drained = view.state.node(node).is_some_and(|status| status.drained);
         if !is_drained || groups.iter().any(|group| is_member(group, node)) {
             return Err(format!(
-                "{name} is not drained yet ({}): wait with `hedgerow drain {name} --wait`",
+                "{name} is not drained yet ({}): wait until it is (CLI: `hedgerow drain {name} \
+                 --wait`)",
                 record.reason
             ));
         }
@@ -177,7 +179,8 @@ pub fn check_removal_of_data(
     if holdings.containers > 0 && view.liveness_of(record) == Liveness::Up {
         let left = counted(holdings.containers, "container");
         return Err(format!(
-            "{name} is not drained yet ({left} left): wait with `hedgerow drain {name} --wait`"
+            "{name} is not drained yet ({left} left): wait until it is (CLI: `hedgerow drain \
+             {name} --wait`)"
         ));
     }
     if holdings.last_copy_containers > 0 {
@@ -189,8 +192,9 @@ pub fn check_removal_of_data(
         if !unavailable.is_empty() {
             let disks = listed(unavailable);
             text.push_str(&format!(
-                ". If the data is lost for good, see `hedgerow disk damage` and add --accept-loss, or \
-                 delete the disks that lack it first: {disks}"
+                ". If the data is lost for good, review the damage and accept the loss (CLI: \
+                 `hedgerow disk damage`, then --accept-loss), or delete the disks that lack it \
+                 first: {disks}"
             ));
         }
         return Err(text);
@@ -224,7 +228,7 @@ pub fn check_stop(
 #[must_use]
 pub fn stop_refusal(record: &NodeRecord, reason: &str) -> String {
     let name = &record.name;
-    format!("{name} cannot stop now: {reason}; or accept the outage with --force")
+    format!("{name} cannot stop now: {reason}; or accept the outage (CLI: --force) (REST: force)")
 }
 
 /// What a group or a container would lose without the node of `record`, and what to do about it.

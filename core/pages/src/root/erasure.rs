@@ -81,7 +81,7 @@ pub(super) fn check_drain(
             let (node, disk) = (&node.name, &disk.name);
             let reason = format!(
                 "{node} cannot drain, because of disk {disk}: without it, {lack}. Add a node \
-                 first, or change the scheme with `hedgerow disk set {disk} --erasure`"
+                 first, or change the disk's scheme (CLI: `hedgerow disk set {disk} --erasure`)"
             );
             return Err(invalid(reason).into());
         }

@@ -32,8 +32,8 @@ pub(super) fn check_shrinkable(view: &dyn View, record: &DiskRecord) -> Result<(
     if is_rdm(view, record)? {
         let name = &record.name;
         return Err(invalid(format!(
-            "disk {name} is marked for raw device mapping, and is never shrunk; `hedgerow disk set \
-             {name} --rdm false` lifts that"
+            "disk {name} is marked for raw device mapping, and is never shrunk: remove that mark \
+             first (CLI: `hedgerow disk set {name} --rdm false`)"
         ))
         .into());
     }

@@ -281,7 +281,10 @@ pub(super) fn check_data_centres_suffice(
             let name = disk.label();
             let remedy = match disk.state {
                 DiskState::Ready => {
-                    format!("move the disk with `hedgerow disk set {name} --data-centres`")
+                    format!(
+                        "move the disk to other data centres (CLI: `hedgerow disk set {name} \
+                         --data-centres`)"
+                    )
                 }
                 DiskState::Trashed => "purge it".into(),
                 DiskState::Deleting => "flatten or delete its clones".into(),

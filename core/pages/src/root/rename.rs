@@ -70,8 +70,8 @@ fn check_renamable(
     mirrors::check_not_member(view, record)?;
     if options.protected {
         let message = format!(
-            "disk {name} is protected against renaming; `hedgerow disk set {name} --protect \
-             false` lifts that"
+            "disk {name} is protected against renaming: turn its protection off first (CLI: \
+             `hedgerow disk set {name} --protect false`)"
         );
         return Err(refusal(RefusalKind::PROTECTED, message));
     }

@@ -94,12 +94,12 @@ impl Sites {
         }
         let other = match data_centres {
             [] => "",
-            _ => " or other --data-centres",
+            _ => " or other data centres (CLI: --data-centres)",
         };
         Err(format!(
             "replication factor {copies} needs {copies} nodes that keep data and are neither \
-             draining nor failed, and there are {nodes} in {}: add nodes, or choose a smaller \
-             --replication-factor{other}",
+             draining nor failed, and there are {nodes} in {}: add nodes, or choose fewer \
+             copies (CLI: --replication-factor){other}",
             place(data_centres)
         ))
     }
@@ -159,9 +159,14 @@ impl Sites {
         let others = Vec::from_iter(others.chain(["off".to_owned()])).join(" or ");
         let remedy = match self.count(data_centres) < scheme.width().into() {
             true => "add nodes",
-            false => "add nodes in another failure domain, use --placement agnostic",
+            false => {
+                "add nodes in another failure domain, place it without regard to racks (CLI: \
+                 --placement agnostic)"
+            }
         };
-        Err(format!("{lack}: {remedy}, or use --erasure {others}"))
+        Err(format!(
+            "{lack}: {remedy}, or set erasure coding to {others} (CLI: --erasure)"
+        ))
     }
 
     /// Checks that `data_centres` have a pool of the policy's residence for each copy.
@@ -221,11 +226,14 @@ impl Sites {
 /// Checks that `rule` takes so many data centres.
 pub(super) fn check_rule(rule: PlacementRule, data_centres: &[String]) -> Result<(), String> {
     match (rule, data_centres.len()) {
-        (PlacementRule::Agnostic, 1..) => Err("an agnostic disk cannot name data centres: add \
-            --placement data-centre-aware, or --placement rack-aware for a single one"
-            .into()),
+        (PlacementRule::Agnostic, 1..) => {
+            Err("an agnostic disk cannot name data centres: make it \
+             data-centre-aware, or rack-aware for a single one (CLI: --placement \
+             data-centre-aware, or --placement rack-aware)"
+                .into())
+        }
         (PlacementRule::RackAware, 2..) => Err("a rack-aware disk stays within one data centre: \
-            name one, or use --placement data-centre-aware"
+             name one, or make it data-centre-aware (CLI: --placement data-centre-aware)"
             .into()),
         _ => Ok(()),
     }

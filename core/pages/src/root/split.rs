@@ -39,7 +39,7 @@ pub(super) fn begin(
     let old = table.shards.iter().find(|shard| shard.group == group);
     let (Some(old), Some(range)) = (old, table.range_of(group)) else {
         let number = group.0;
-        let reason = format!("there is no shard {number}: `hedgerow shard list` shows them");
+        let reason = format!("there is no shard {number} (CLI: `hedgerow shard list` shows them)");
         return Err(invalid(reason).into());
     };
     let (_, moves) = range.halves();

@@ -151,7 +151,7 @@ impl<'a> StopCheck<'a> {
         if !thin.is_empty() {
             remedies.push(format!(
                 "A disk with fewer than {REDUNDANT_COPIES} copies needs every node that has one: \
-                 raise `--replication-factor` of {}",
+                 keep more copies of {} (CLI: --replication-factor)",
                 listed(&Vec::from_iter(thin.into_iter().cloned()))
             ));
         }
@@ -228,7 +228,8 @@ fn lone_node_reason(rules: &Rules, disks: &[String]) -> String {
     };
     format!(
         "writes to {} would wait, since they must reach two {domain}s and the other nodes are all \
-         in one. Add a node{}, preferably in another {domain}, or change to `--placement agnostic`",
+         in one. Add a node{}, preferably in another {domain}, or place the data without regard \
+         to racks (CLI: --placement agnostic)",
         listed(disks),
         rules.scope()
     )

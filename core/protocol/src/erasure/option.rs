@@ -65,9 +65,9 @@ impl Erasure {
         }
         if policy.deduplication {
             return Err(
-                "erasure coding cannot be combined with deduplication, because shared data \
-                cannot be moved into fragments: use --erasure off, or create the disk or class \
-                with --deduplication=false"
+                "erasure coding cannot be combined with deduplication, because shared data cannot \
+                 be moved into fragments: turn erasure coding off (CLI: --erasure off), or \
+                 create the disk or class without deduplication (CLI: --deduplication=false)"
                     .into(),
             );
         }
@@ -75,7 +75,8 @@ impl Erasure {
             let least = scheme.parity() + 1;
             return Err(format!(
                 "erasure coding {scheme} needs at least {least} copies, not {copies}, because new \
-                 data is stored as copies: use --replication-factor {least}, or another --erasure"
+                 data is stored as copies: keep {least} copies (CLI: --replication-factor \
+                 {least}), or choose another scheme (CLI: --erasure)"
             ));
         }
         Ok(())
@@ -191,7 +192,11 @@ impl ErasureEdit {
     /// It gives a delay, and leaves no scheme.
     pub fn check(&self, present: Option<Erasure>) -> Result<(), String> {
         if self.after_seconds.is_some() && self.applied_to(present).is_none() {
-            return Err("--erasure-after needs a scheme: add --erasure 2+1, 2+2 or 4+2".into());
+            return Err(
+                "a delay of erasure coding needs a scheme: choose 2+1, 2+2 or 4+2 (CLI: \
+                 --erasure)"
+                    .into(),
+            );
         }
         Ok(())
     }

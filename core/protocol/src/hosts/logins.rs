@@ -90,8 +90,8 @@ impl HostLogins {
 
     pub(crate) fn check_for_share(&self, exports: &[ExportRule]) -> Result<(), String> {
         if self.nbd != TlsDemand::None || self.secrets().next().is_some() {
-            let reason = "a share demands TLS in its exports, as in `--export 10.0.0.0/24,mtls`, \
-                          and has no NVMe secret";
+            let reason = "a share demands TLS in its exports (CLI: `--export 10.0.0.0/24,mtls`), \
+                 and has no NVMe secret";
             return Err(reason.into());
         }
         for (range, demand) in &self.exports {

@@ -86,7 +86,7 @@ impl AccessRules {
         let options = self.scsi();
         if options.rdm && self.initiators.is_empty() {
             let reason = "a disk for raw device mapping is masked to its hosts: name their \
-                          initiators with --allow-initiator";
+                 initiators (CLI: --allow-initiator) (REST: access.initiators)";
             return Err(reason.into());
         }
         match options.space_threshold_percent {

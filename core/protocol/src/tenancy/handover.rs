@@ -45,9 +45,9 @@ impl FormerAccess {
     #[must_use]
     pub fn refusal_for_hosts(name: &str) -> String {
         format!(
-            "{name} admits hosts that could go on using it under another tenant: give new access \
-             rules such as --allow-ip, which replace all present ones, or --keep-access, or \
-             --drop-access to close it (REST: access, keep_access, drop_access)"
+            "{name} admits hosts that could go on using it under another tenant: replace all its \
+             access rules, keep them, or drop them to close it (CLI: rules such as --allow-ip, \
+             --keep-access, or --drop-access) (REST: access, keep_access, drop_access)"
         )
     }
 
@@ -55,8 +55,9 @@ impl FormerAccess {
     #[must_use]
     pub fn refusal_for_grants(name: &str, grants: &[&str]) -> String {
         format!(
-            "{name} has grants that would also apply under another tenant ({}): give \
-             --keep-access, or --drop-access to make it private (REST: keep_access, drop_access)",
+            "{name} has grants that would also apply under another tenant ({}): keep them, or \
+             drop them to make it private (CLI: --keep-access, --drop-access) (REST: \
+             keep_access, drop_access)",
             grants.join(", ")
         )
     }

@@ -39,8 +39,8 @@ const PROBES_AT_ONCE: usize = 16;
 /// Between two reads of a piece that has no intact copy, until that has lasted.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 /// Ends the message on data that no retry will read.
-const ADVICE: &str =
-    "`hedgerow disk damage` lists such ranges, and --skip-lost reads them as zeros";
+const ADVICE: &str = "`hedgerow disk damage` lists such ranges, and skipping lost data reads them \
+    as zeros (CLI: --skip-lost)";
 
 /// Why a snapshot was not read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

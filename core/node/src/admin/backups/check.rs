@@ -63,7 +63,8 @@ impl Backups {
             };
             let (url, faults) = (&target.url, faults.join("; "));
             AdminError::invalid(format!(
-                "{url} is not added: {faults}. {cure}, or use --no-check"
+                "{url} is not added: {faults}. {cure}, or add it without the check (CLI: \
+                 --no-check)"
             ))
         })
     }

@@ -17,8 +17,10 @@ const TABLE: RecordTable = RecordTable::BACKUP_TARGETS;
 
 fn no_such_target(name: &str) -> AdminError {
     let name: String = name.chars().take(LABEL_BYTES_MAX + 1).collect();
-    let text =
-        format!("no backup target is called {name:?}; `hedgerow backup target list` shows them");
+    let text = format!(
+        "no backup target is called {name:?} (CLI: `hedgerow backup target list` shows \
+             them)"
+    );
     AdminError::Refused(RefusalKind::NOT_FOUND, text)
 }
 
@@ -38,7 +40,8 @@ fn still_scheduled(subject: &BackupSubject, name: &str) -> String {
         BackupSubject::Class(class) => format!("--class {class}"),
     };
     format!(
-        "{subject} is backed up to {name}: run `hedgerow backup schedule remove {argument}` first"
+        "{subject} is backed up to {name}: remove that schedule first (CLI: `hedgerow backup \
+         schedule remove {argument}`)"
     )
 }
 

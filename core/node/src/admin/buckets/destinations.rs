@@ -158,8 +158,10 @@ impl Buckets {
 
     async fn test_destination(&self, name: &str) -> Result<BucketReply, AdminError> {
         let Some(record) = self.destination(name).await? else {
-            let text =
-                format!("no destination is called {name}; `hedgerow destination list` shows them");
+            let text = format!(
+                "no destination is called {name} (CLI: `hedgerow destination list` shows \
+                     them)"
+            );
             return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
         };
         let message = test_message(self.env.cluster_time().estimate);

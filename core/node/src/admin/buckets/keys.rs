@@ -326,7 +326,10 @@ impl Buckets {
         };
         // The audit log records the name, so it must be that of the key which is deleted.
         if view.name != name || owner.is_some_and(|owner| owner != view.tenant) {
-            let text = format!("there is no access key {name:?}; `hedgerow key list` shows them");
+            let text = format!(
+                "there is no access key {name:?} (CLI: `hedgerow key list` shows \
+                 them)"
+            );
             return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
         }
         self.remove_key(&view).await?;

@@ -29,7 +29,7 @@ fn close(edit: &DiskEdit, had_rule: bool, rules: &mut AccessRules) -> Result<(),
     }
     let lists = [
         ("initiators", edit.initiators.as_ref().map(Vec::len)),
-        ("ip_ranges", edit.ip_ranges.as_ref().map(Vec::len)),
+        ("IP ranges", edit.ip_ranges.as_ref().map(Vec::len)),
     ];
     let empty = lists.into_iter().find(|(_, length)| *length == Some(0));
     match (empty, rules.names_hosts()) {

@@ -123,7 +123,7 @@ fn check_copies(topology: &Topology, copies: u8) -> Result<(), String> {
     }
     Err(format!(
         "replication factor {copies} needs {copies} nodes that keep data (role hblock), the \
-             cluster has {has}: add nodes, or choose a smaller --replication-factor"
+         cluster has {has}: add nodes, or choose fewer copies (CLI: --replication-factor)"
     ))
 }
 

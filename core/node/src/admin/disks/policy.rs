@@ -108,7 +108,7 @@ fn nvme_warning(entry: &DiskEntry) -> Option<String> {
     let host = rules.initiators.iter().find(|name| is_nqn(name))?;
     Some(format!(
         "its initiators include the NVMe host {host}, but clustered disks are not served over \
-         NVMe/TCP: give --allow-initiator that host's iSCSI name instead"
+         NVMe/TCP: allow that host's iSCSI name instead (CLI: --allow-initiator)"
     ))
 }
 
@@ -120,8 +120,9 @@ fn data_centres_warning(entry: &DiskEntry, topology: &Topology) -> Option<String
         let is_spread = sites.iter().collect::<BTreeSet<_>>().len() > 1;
         return (policy.placement == PlacementRule::RackAware && is_spread).then(|| {
             format!(
-                "this rack-aware disk is not kept within one data centre; `hedgerow disk set {} \
-                 --placement rack-aware` does that once one has {} nodes that keep data",
+                "this rack-aware disk is not kept within one data centre; setting its placement \
+                 again (CLI: `hedgerow disk set {} --placement rack-aware`) does that once one \
+                 has {} nodes that keep data",
                 entry.record.name, policy.replication_factor
             )
         });
@@ -131,7 +132,7 @@ fn data_centres_warning(entry: &DiskEntry, topology: &Topology) -> Option<String
     (!sites.is_empty() && nodes < usize::from(policy.replication_factor)).then(|| {
         format!(
             "its data centres ({}) have {nodes} nodes for {} copies: add nodes there, or name \
-             others with `hedgerow disk set {} --data-centres`",
+             others (CLI: `hedgerow disk set {} --data-centres`)",
             named.join(", "),
             policy.replication_factor,
             entry.record.name

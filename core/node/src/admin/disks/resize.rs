@@ -124,8 +124,8 @@ impl Disks {
         (from_bytes, generation): (u64, Generation),
         size_bytes: u64,
     ) -> Result<AdminReply, AdminError> {
-        let what =
-            "be resized: it grows with its objects, and `hedgerow bucket set --quota` limits it";
+        let what = "be resized: it grows with its objects, and its quota limits it (CLI: `hedgerow \
+             bucket set --quota`)";
         self.lookup.refuse_bucket((disk, from_bytes), what).await?;
         // A share has nothing to clear.
         if size_bytes < from_bytes
@@ -217,7 +217,7 @@ impl Disks {
             self.clear_attached(&disk, end).await
         } else {
             Err(AdminError::TryAgain(format!(
-                "another disk is called {:?} now: look with `hedgerow disk show`",
+                "another disk is called {:?} now: look at it again (CLI: `hedgerow disk show`)",
                 record.name
             )))
         };
@@ -343,8 +343,8 @@ fn refused(refusal: RootRefusal) -> AdminError {
         // An answer that was lost may have been another: the command could have been applied
         // before others changed the disk. So it is not tried again here, and not called refused.
         RootRefusal::Changed { .. } | RootRefusal::NoSuchDisk { .. } => AdminError::TryAgain(
-            "the disk was attached, released, resized or deleted at the same time: look with \
-             `hedgerow disk show`, and repeat this if it is still to be done"
+            "the disk was attached, released, resized or deleted at the same time: look at it \
+             again (CLI: `hedgerow disk show`), and repeat this if it is still to be done"
                 .into(),
         ),
         refusal => refusal.into(),

@@ -55,7 +55,7 @@ impl BucketGuards {
             return Ok(());
         };
         let text = format!(
-            "{container} exists (the bucket {}): undelete it under another name, with --as",
+            "{container} exists (the bucket {}): undelete it under another name (CLI: --as)",
             other.record.name
         );
         Err(AdminError::Refused(RefusalKind::EXISTS, text))

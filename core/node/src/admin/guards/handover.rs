@@ -33,9 +33,14 @@ pub(in crate::admin) struct Handover {
 /// Why the bucket's holder cannot change its grants, if it cannot.
 fn frozen_because(bucket: &DiskEntry) -> Option<&'static str> {
     match bucket.options.standby() {
-        Some(_) => Some("it is a standby: give --keep-access, and drop them after a promotion"),
-        None => (bucket.options.is_read_only())
-            .then_some("it is read-only: give --keep-access, or clone it with --drop-access"),
+        Some(_) => Some(
+            "it is a standby: keep its grants (CLI: --keep-access) (REST: \
+             keep_access), and drop them after a promotion",
+        ),
+        None => (bucket.options.is_read_only()).then_some(
+            "it is read-only: keep its grants, or clone it without them (CLI: \
+                 --keep-access, --drop-access) (REST: keep_access, drop_access)",
+        ),
     }
 }
 
@@ -174,8 +179,8 @@ impl BucketGuards {
                     "bucket {name} was changed, and loses its grants before it next serves: {cause}"
                 ),
                 false => format!(
-                    "bucket {name} was changed, but may still have its grants: {cause}; run \
-                     `hedgerow bucket set {name} --drop-access`"
+                    "bucket {name} was changed, but may still have its grants: {cause}; drop them \
+                     (CLI: `hedgerow bucket set {name} --drop-access`) (REST: drop_access)"
                 ),
             })
         })?;

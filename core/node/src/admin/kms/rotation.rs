@@ -43,7 +43,9 @@ fn obstacle(keys: &NodeKeys, ignore_down: bool) -> Option<String> {
     match keys {
         NodeKeys::NotConfigured => None,
         NodeKeys::Silent { is_down: true } if ignore_down => None,
-        NodeKeys::Silent { is_down: true } => Some("it is down (--ignore-down skips it)".into()),
+        NodeKeys::Silent { is_down: true } => {
+            Some("it is down (CLI: --ignore-down skips it)".into())
+        }
         NodeKeys::Silent { is_down: false } => Some("it does not answer".into()),
         NodeKeys::Checked { probe, .. } => probe.as_ref().err().map(ToString::to_string),
     }

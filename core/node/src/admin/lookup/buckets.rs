@@ -18,7 +18,7 @@ use crate::control::{AdminError, unexpected_answer};
 pub(in crate::admin) const ACCESS_KEYS: RecordTable = RecordTable::ACCESS_KEYS;
 
 fn no_such_bucket(name: &str) -> AdminError {
-    let text = format!("no bucket is called {name:?}; `hedgerow bucket list` shows them");
+    let text = format!("no bucket is called {name:?} (CLI: `hedgerow bucket list` shows them)");
     AdminError::Refused(RefusalKind::NOT_FOUND, text)
 }
 

@@ -15,7 +15,7 @@ pub(in crate::admin) const CLASSES: RecordTable = RecordTable::CLASSES;
 
 pub(in crate::admin) fn no_such_class(name: &str) -> AdminError {
     let name: String = name.chars().take(LABEL_BYTES_MAX + 1).collect();
-    let text = format!("no class is called {name:?}; `hedgerow class list` shows them");
+    let text = format!("no class is called {name:?} (CLI: `hedgerow class list` shows them)");
     AdminError::Refused(RefusalKind::NOT_FOUND, text)
 }
 

@@ -17,7 +17,7 @@ use crate::control::{AdminError, unexpected_answer};
 pub(in crate::admin) const BACKUP_SCHEDULES: RecordTable = RecordTable::BACKUP_SCHEDULES;
 
 pub(in crate::admin) fn no_such_disk(name: &str) -> AdminError {
-    let text = format!("no virtual disk is called {name:?}; `hedgerow disk list` shows them");
+    let text = format!("no virtual disk is called {name:?} (CLI: `hedgerow disk list` shows them)");
     AdminError::Refused(RefusalKind::NOT_FOUND, text)
 }
 

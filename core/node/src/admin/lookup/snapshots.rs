@@ -13,7 +13,7 @@ use crate::control::{AdminError, unexpected_answer};
 
 /// `label` is `DISK@SNAPSHOT`.
 pub(in crate::admin) fn no_such_snapshot(label: &str) -> AdminError {
-    let text = format!("there is no snapshot {label:?}; `hedgerow snapshot list` shows them");
+    let text = format!("there is no snapshot {label:?} (CLI: `hedgerow snapshot list` shows them)");
     AdminError::Refused(RefusalKind::NOT_FOUND, text)
 }
 

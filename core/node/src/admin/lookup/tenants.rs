@@ -12,7 +12,7 @@ use crate::control::AdminError;
 
 pub(in crate::admin) fn no_such_tenant(name: &str) -> AdminError {
     let name: String = name.chars().take(LABEL_BYTES_MAX + 1).collect();
-    let text = format!("no tenant is called {name:?}; `hedgerow tenant list` shows them");
+    let text = format!("no tenant is called {name:?} (CLI: `hedgerow tenant list` shows them)");
     AdminError::Refused(RefusalKind::NOT_FOUND, text)
 }
 

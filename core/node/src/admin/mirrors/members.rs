@@ -87,8 +87,8 @@ impl Mirrors {
         let remedy = match cause.contains(" --") {
             true => Box::pin(self.class_advice(peer)).await?,
             false if kind == RefusalKind::EXISTS => format!(
-                "{} that one at the secondary, or choose a --prefix there with `hedgerow peer set \
-                 {}`",
+                "{} that one at the secondary, or give the peer a prefix there (CLI: `hedgerow \
+                 peer set {} --prefix`)",
                 match shape.kind {
                     MemberKind::Bucket(_) => "delete",
                     MemberKind::Disk | MemberKind::Share => "delete or rename",
@@ -96,7 +96,8 @@ impl Mirrors {
                 peer.name
             ),
             false => format!(
-                "`hedgerow peer set {}` at the secondary chooses its --prefix, --class and --tenant",
+                "the peer's settings at the secondary choose its prefix, class and tenant (CLI: \
+                 `hedgerow peer set {}`)",
                 peer.name
             ),
         };

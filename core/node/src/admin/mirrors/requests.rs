@@ -43,7 +43,7 @@ impl From<Obstacle> for AdminError {
 }
 
 fn no_such_mirror(name: &str) -> AdminError {
-    let text = format!("there is no mirror {name:?}; `hedgerow mirror list` shows them");
+    let text = format!("there is no mirror {name:?} (CLI: `hedgerow mirror list` shows them)");
     AdminError::Refused(RefusalKind::NOT_FOUND, text)
 }
 

@@ -243,7 +243,7 @@ impl Mirrors {
             }
             (Ok(None), _) => Some(format!(
                 "{name} has not received its settings from {peer}, which needs both clusters \
-                 upgraded: it may lack some, such as --protect"
+                 upgraded: it may lack some, such as its protection"
             )),
             _ => Some(format!("the settings of {name} could not be read")),
         }

@@ -240,8 +240,8 @@ impl Nodes {
         let is_trashed = |disk: &DiskRecord| disk.state == DiskState::Trashed;
         if lacks_data && !disks.is_empty() && disks.iter().all(is_trashed) {
             let text = format!(
-                "{} holds the last copy of data of {}: bring the node back, or add --purge to \
-                 destroy that now",
+                "{} holds the last copy of data of {}: bring the node back, or destroy that now \
+                 (CLI: --purge) (REST: ?purge=true)",
                 record.name,
                 names.join(", ")
             );

@@ -21,7 +21,7 @@ impl Nodes {
             (true, false) => (
                 trashed,
                 RefusalKind::BLOCKED_BY_TRASH,
-                "add --purge to destroy these disks now",
+                "destroy these disks now (CLI: --purge) (REST: ?purge=true)",
             ),
             (false, _) => (
                 live,

@@ -60,7 +60,7 @@ impl Nodes {
         // Shards are never removed, so one that a current table lacks has never existed.
         if self.cluster.newest_table().await?.range_of(group).is_none() {
             let text = format!(
-                "there is no shard {}; `hedgerow shard list` shows them",
+                "there is no shard {} (CLI: `hedgerow shard list` shows them)",
                 group.0
             );
             return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));

@@ -47,7 +47,7 @@ type PeerUpdate<'a> =
     dyn Fn(Option<PeerRecord>) -> Result<Option<PeerRecord>, AdminError> + Sync + 'a;
 
 fn no_such_peer(name: &str) -> AdminError {
-    let text = format!("there is no peer {name:?}; `hedgerow peer list` shows them");
+    let text = format!("there is no peer {name:?} (CLI: `hedgerow peer list` shows them)");
     AdminError::Refused(RefusalKind::NOT_FOUND, text)
 }
 
@@ -258,7 +258,8 @@ impl Peers {
         let mirrors = self.mirrors_naming(name).await?;
         if !mirrors.is_empty() && !force {
             let text = format!(
-                "peer {name} has mirrors ({}): delete them first, or cut the peer off with --force",
+                "peer {name} has mirrors ({}): delete them first, or cut the peer off (CLI: \
+                 --force) (REST: ?force=true)",
                 mirrors.join(", ")
             );
             return Err(AdminError::Refused(RefusalKind::IN_USE, text));

@@ -161,13 +161,14 @@ impl Peers {
         {
             Ok(None) => return Ok(()),
             Ok(Some(text)) => AdminError::TryAgain(format!(
-                "{}. If it must use other addresses, repeat this with --address HOST:PORT",
+                "{}. If it must use other addresses, repeat this with those (CLI: --address \
+                 HOST:PORT)",
                 calls::incoming(name, &text)
             )),
             Err(error) => match calls::outgoing(name, error) {
                 AdminError::TryAgain(text) => AdminError::TryAgain(format!(
-                    "{text}. For other addresses, run `hedgerow peer invite` there with --address \
-                     HOST:PORT"
+                    "{text}. For other addresses, name them in a new invitation there (CLI: \
+                     `hedgerow peer invite` with --address HOST:PORT)"
                 )),
                 refused => refused,
             },

@@ -171,7 +171,8 @@ impl Pki {
         let mut found = self.credentials(signer).await?;
         found.retain(|one| one.name == named || one.serial.eq_ignore_ascii_case(named));
         if found.is_empty() {
-            let text = "no credential has this name or serial number; `hedgerow cluster credential list` shows them";
+            let text = "no credential has this name or serial number (CLI: `hedgerow cluster \
+                 credential list` shows them)";
             return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text.into()));
         }
         let entries: Vec<_> = found.iter().filter_map(entry_of).collect();

@@ -63,7 +63,7 @@ type Begun = (DiskRecord, Option<String>);
 fn without_undo(disk: &str, cause: &AdminError) -> AdminError {
     let text = format!(
         "{disk} was not reverted, because the snapshot that undoes the revert was not taken: {}. \
-         To revert without it, add --no-undo, or ?undo=false in the REST API",
+         It can be reverted without that snapshot (CLI: --no-undo) (REST: ?undo=false)",
         cause.text()
     );
     match cause {

@@ -175,7 +175,7 @@ fn check_peer(view: &dyn View, peer: &str) -> Result<(), Stop> {
     if (records::page(view, &query)?.rows.iter()).any(|(key, _)| *key == query.from) {
         return Ok(());
     }
-    let message = format!("there is no peer {peer:?}; `hedgerow peer list` shows them");
+    let message = format!("there is no peer {peer:?} (CLI: `hedgerow peer list` shows them)");
     Err(refusal(RefusalKind::NOT_FOUND, message))
 }
 
@@ -188,7 +188,8 @@ fn delete(
     let (name, mut doomed) = (&mirror.name, members::records(state, mirror)?);
     if with_disks && matches!(mirror.role, MirrorRole::Primary | MirrorRole::Promoting) {
         let reason = format!(
-            "this cluster is the primary of mirror {name}: --with-disks deletes only standby copies"
+            "this cluster is the primary of mirror {name}: only standby copies are deleted with a \
+             mirror (CLI: leave out --with-disks)"
         );
         return Err(invalid(reason).into());
     }
@@ -204,8 +205,9 @@ fn delete(
     }
     if !with_disks && !mirror.is_serving() && !doomed.is_empty() {
         let message = format!(
-            "the disks of mirror {name} are standby copies: pass --with-disks to delete them too, \
-             or keep them with `hedgerow mirror promote {name} --force` first"
+            "the disks of mirror {name} are standby copies: delete them too (CLI: --with-disks) \
+             (REST: ?with_disks=true), or keep them by a forced promotion first (CLI: `hedgerow \
+             mirror promote {name} --force`)"
         );
         return Err(refusal(RefusalKind::IN_USE, message));
     }

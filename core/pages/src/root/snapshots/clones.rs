@@ -108,8 +108,8 @@ fn check_fits(
         format!("size {size}: a clone must be at least as large as its snapshot, {least} bytes")
     } else if chain(view, parent, Some(snapshot.id.watermark))?.len() >= CHAIN_LAYERS_MAX {
         format!(
-            "a clone has at most {} ancestors: run `hedgerow disk flatten {name}`, and clone a \
-             snapshot that is taken after it has finished",
+            "a clone has at most {} ancestors: flatten {name} (CLI: `hedgerow disk flatten \
+             {name}`), and clone a snapshot that is taken after that has finished",
             CHAIN_LAYERS_MAX - 1
         )
     } else {

@@ -96,8 +96,8 @@ fn check(view: &dyn View, record: &DiskRecord, generation: Generation) -> Result
     }
     if options.protected {
         let message = format!(
-            "disk {name} is protected against reverting; `hedgerow disk set {name} --protect \
-             false` lifts that"
+            "disk {name} is protected against reverting: turn its protection off first (CLI: \
+             `hedgerow disk set {name} --protect false`)"
         );
         return Err(refusal(RefusalKind::PROTECTED, message));
     }

@@ -90,8 +90,8 @@ pub(in crate::root) fn check(
     }
     let message = format!(
         "quota exceeded: the disks and the trash of tenant {} exceed twice its quota by {}; wait \
-         until entries of `hedgerow trash list` have expired, or have an operator purge some \
-         (`hedgerow trash purge`, or --purge)",
+         until entries of the trash have expired, or have an operator purge some (CLI: \
+         `hedgerow trash purge`, or --purge)",
         super::tenant_name(view, tenant)?.unwrap_or_default(),
         ByteCount(u64::try_from(excess).unwrap_or(u64::MAX))
     );

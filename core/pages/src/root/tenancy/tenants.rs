@@ -146,8 +146,8 @@ pub(super) fn delete(state: &mut dyn Update, tenant: TenantId) -> Result<RootOut
     let disks = quota::usage(state, tenant)?.disks;
     if disks > 0 {
         let message = format!(
-            "tenant {name} still owns {disks} disk{}: delete or reassign what `hedgerow disk list \
-             --tenant {name}` shows",
+            "tenant {name} still owns {disks} disk{}: delete or reassign what it owns first (CLI: \
+             `hedgerow disk list --tenant {name}`)",
             if disks == 1 { "" } else { "s" }
         );
         return Err(refusal(RefusalKind::IN_USE, message));

@@ -252,7 +252,7 @@ fn check_undelete(view: &dyn View, record: &DiskRecord, name: &str) -> Result<u6
         check_bucket_name(name).map_err(invalid)?;
     }
     if view.get(&keys::name(name))?.is_some() {
-        let message = format!("{name} exists: undelete it under another name, with --as");
+        let message = format!("{name} exists: undelete it under another name (CLI: --as)");
         return Err(refusal(RefusalKind::EXISTS, message));
     }
     listing::check_room(view, 1)?;

@@ -174,7 +174,8 @@ pub(in crate::root) fn check_unblocked(
         names.push(format!("and {} more", entries.len() - NAMED_MAX));
     }
     let message = format!(
-        "{cause} in the trash ({}): wait until that has expired, or add --purge to destroy it now",
+        "{cause} in the trash ({}): wait until that has expired, or destroy it now (CLI: --purge) \
+         (REST: ?purge=true)",
         names.join(", ")
     );
     Err(refusal(RefusalKind::BLOCKED_BY_TRASH, message))
