@@ -110,7 +110,8 @@ class Cluster:
     def qemu(self, options, command, secret="unused"):
         secret = f"secret,id=chap,data={secret}"
         done = run("qemu-io", "--object", secret, "--image-opts", options, "-c", command)
-        checked(done, "Target not found", "Authentication failure", "export not available")
+        over_nbd = "export not available", "TLS negotiation required"
+        checked(done, "Target not found", "Authentication failure", *over_nbd)
 
     def over_iscsi(self, disk, command, host="a", secret=None):
         options = (

@@ -266,25 +266,33 @@ impl Choice {
         (data.len() == 2 * requests).then(|| Self::new(option, &name, wants_description))
     }
 
-    /// Why the export is refused, safe for logs and terminals.
-    pub(crate) fn refusal(&self, error: &OpenError) -> String {
-        if self.name.is_empty() && *error == OpenError::NotFound {
-            return "there is no default export: name a disk, as in nbd://HOST/DISK".into();
-        }
+    /// The type of the error reply, and why the export is refused, safe for logs and terminals.
+    pub(crate) fn refusal(&self, error: &OpenError, tls: TlsState) -> (u32, String) {
         let name: String = self.name.chars().take(SHOWN_NAME_CHARS_MAX).collect();
-        format!("{name:?}: {error}")
+        match error {
+            OpenError::NotFound if name.is_empty() => {
+                let text = "there is no default export: name a disk, as in nbd://HOST/DISK";
+                (reply::ERR_UNKNOWN, text.into())
+            }
+            // "SELECTIVETLS mode" demands it for a disk that needs TLS, and allows it for an
+            // unknown name. One answer for both reveals no name.
+            OpenError::NotFound if tls == TlsState::Offered => {
+                let text = format!("{name:?}: {error} without TLS: check the name, or use nbds://");
+                (reply::ERR_TLS_REQD, text)
+            }
+            OpenError::NotFound | OpenError::Unavailable | OpenError::Key(_) => {
+                (reply::ERR_UNKNOWN, format!("{name:?}: {error}"))
+            }
+            OpenError::NotAdmitted => (reply::ERR_POLICY, format!("{name:?}: {error}")),
+        }
     }
 
     /// The error reply. `NBD_OPT_EXPORT_NAME` has none, so it ends the connection.
-    pub(crate) fn refuse(&self, error: &OpenError) -> Result<Vec<Bytes>, Ending> {
-        let text = self.refusal(error);
+    pub(crate) fn refuse(&self, error: &OpenError, tls: TlsState) -> Result<Vec<Bytes>, Ending> {
+        let (kind, text) = self.refusal(error, tls);
         if self.option == option::EXPORT_NAME {
             return Err(Ending::Refused(text));
         }
-        let kind = match error {
-            OpenError::NotFound | OpenError::Unavailable | OpenError::Key(_) => reply::ERR_UNKNOWN,
-            OpenError::NotAdmitted => reply::ERR_POLICY,
-        };
         Ok(vec![option_reply(self.option, kind, &[text.as_bytes()])])
     }
 }

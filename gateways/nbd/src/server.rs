@@ -293,7 +293,7 @@ impl Service {
                 Action::List => Handshake::listed(self.list(client).await),
                 Action::Describe(choice) => match self.find(&choice.name, client).await {
                     Ok(disk) => handshake.describe(&choice, &disk),
-                    Err(error) => choice.refuse(&error)?,
+                    Err(error) => choice.refuse(&error, handshake.tls)?,
                 },
                 Action::Open(choice) => match self.open(&choice, client).await {
                     Ok((session, disk)) => {
@@ -308,9 +308,10 @@ impl Service {
                         });
                     }
                     Err(error) => {
-                        let replies = choice.refuse(&error)?;
+                        let replies = choice.refuse(&error, handshake.tls)?;
                         if !std::mem::replace(&mut warned, true) {
-                            let (how, refusal) = (manner(client.1), choice.refusal(&error));
+                            let how = manner(client.1);
+                            let (_, refusal) = choice.refusal(&error, handshake.tls);
                             event!(self.env, Warn, "nbd", "{peer}{how}: {refusal}");
                         }
                         replies

@@ -55,6 +55,7 @@ pub(crate) mod reply {
     pub(crate) const ERR_UNSUP: u32 = ERROR_BIT + 1;
     pub(crate) const ERR_POLICY: u32 = ERROR_BIT + 2;
     pub(crate) const ERR_INVALID: u32 = ERROR_BIT + 3;
+    pub(crate) const ERR_TLS_REQD: u32 = ERROR_BIT + 5;
     pub(crate) const ERR_UNKNOWN: u32 = ERROR_BIT + 6;
 }
 

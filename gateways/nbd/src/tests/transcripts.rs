@@ -264,3 +264,25 @@ async fn nothing_from_before_the_tls_handshake_counts_after_it() {
         closed";
     play(&stage, &[HELLO, smuggled]).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_name_that_is_not_served_in_the_clear_asks_for_tls() {
+    let stage = Stage::new(512, 16).await;
+    let tls = hedgerow_net::testing::PretendedTls(hedgerow_env::HostSecurity::Encrypted);
+    stage.env.set_host_tls(std::sync::Arc::new(tls));
+    let clear = "
+        > 'IHAVEOPT' 00000006 00000007 00000001 'x' 0000
+        < 0003e889045565a9 00000006 80000005 message
+        > 'IHAVEOPT' 00000007 00000007 00000001 'x' 0000
+        < 0003e889045565a9 00000007 80000005 message
+        # TLS brings no default export.
+        > 'IHAVEOPT' 00000007 00000006 00000000 0000
+        < 0003e889045565a9 00000007 80000006 message";
+    let secured = "
+        > 'IHAVEOPT' 00000005 00000000
+        < 0003e889045565a9 00000005 00000001 00000000
+        > 'IHAVEOPT' 00000007 00000007 00000001 'x' 0000
+        < 0003e889045565a9 00000007 80000006 message";
+    play(&stage, &[HELLO, clear, secured, SIMPLE]).await;
+    play(&stage, &[HELLO, clear, SIMPLE]).await;
+}
