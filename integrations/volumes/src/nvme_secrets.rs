@@ -41,7 +41,7 @@ impl SecretFile {
 }
 
 impl Secrets {
-    fn parse(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         // That drops a byte order mark, and the zeros of UTF-16.
         let ascii = bytes.iter().filter(|it| it.is_ascii() && **it != 0);
         let text = String::from_iter(ascii.copied().map(char::from));
@@ -61,9 +61,14 @@ impl Secrets {
         }
     }
 
+    /// Each with the kernel's name for it, the host's first.
+    pub(crate) fn named(&self) -> impl DoubleEndedIterator<Item = (&'static str, &String)> {
+        (["dhchap_secret", "dhchap_ctrl_secret"].into_iter()).zip(&self.0)
+    }
+
     /// The kernel's options for a new controller, each after a comma.
     pub(crate) fn options(&self) -> String {
-        let named = ["dhchap_secret", "dhchap_ctrl_secret"].iter().zip(&self.0);
+        let named = self.named();
         String::from_iter(named.map(|(name, secret)| format!(",{name}={secret}")))
     }
 }

@@ -122,6 +122,10 @@ impl Subsystem {
         write(FABRICS.into(), request).await.map_err(|error| {
             let advice = match Errno::from_io_error(&error) {
                 Some(Errno::NOKEY | Errno::KEYREJECTED) => "check --nvme-secret-file",
+                // A node's refusal of the host's secret arrives as EIO.
+                Some(Errno::IO) if secrets.named().next().is_some() => {
+                    "check --nvme-secret-file, and see the kernel's log"
+                }
                 _ => "see the kernel's log",
             };
             on(format!("{portal} ({advice})"))(error)
@@ -170,6 +174,30 @@ impl Controller {
     pub(super) fn size_bytes(&self) -> Option<u64> {
         let sectors: u64 = path_attribute(&self.folder, "size")?.parse().ok()?;
         Some(sectors * sysfs::SECTOR_BYTES)
+    }
+
+    /// Whether it is reconnecting with another host secret than that of `secrets`.
+    pub(super) fn retries_other_secret(&self, secrets: &Secrets) -> bool {
+        let differs =
+            |(name, secret): (&str, &String)| self.secret(name).is_some_and(|own| own != *secret);
+        self.state == State::Down && secrets.named().next().is_some_and(differs)
+    }
+
+    /// Replaces the secrets that it has; Linux cannot add one. The host's goes last: until then the
+    /// node refuses the host, which would give the path up if it rejected the node's proof.
+    pub(super) async fn replace_secrets(&self, secrets: &Secrets) -> Result<()> {
+        let replaced = Vec::from_iter(secrets.named().rev());
+        for (name, secret) in replaced {
+            if self.secret(name).is_some() {
+                let file = self.folder.join(name);
+                (write(file.clone(), secret.clone()).await).map_err(on(file.display()))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn secret(&self, name: &str) -> Option<String> {
+        attribute(&self.folder.join(name)).filter(|text| text != "none")
     }
 
     /// Starts a scan, and does not wait for it.
@@ -288,6 +316,34 @@ mod tests {
             assert_eq!(found.portal.to_string(), "10.0.0.1:4420");
         }
         assert!(Controller::read(tree.0.clone(), &host("other")).is_none());
+    }
+
+    #[tokio::test]
+    async fn a_reconnecting_controller_takes_the_secrets_of_a_changed_file() {
+        let tree = Tree::new("secrets");
+        tree.set("hostnqn", "me");
+        tree.set("subsysnqn", NQN);
+        tree.set("address", "traddr=10.0.0.1,trsvcid=4420");
+        let secrets = Secrets::parse(b"DHHC-1:00:c: DHHC-1:00:d:").unwrap();
+        let controller = || Controller::read(tree.0.clone(), &host("me")).unwrap();
+        for (state, secret, wanted) in [
+            ("live", "DHHC-1:00:a:", false),
+            ("connecting", "none", false),
+            ("connecting", "DHHC-1:00:c:", false),
+            ("connecting", "DHHC-1:00:a:", true),
+        ] {
+            tree.set("state", state);
+            tree.set("dhchap_secret", secret);
+            assert_eq!(controller().retries_other_secret(&secrets), wanted);
+        }
+        assert!(!controller().retries_other_secret(&Secrets::default()));
+        for (former, wanted) in [("none", "none"), ("DHHC-1:00:b:", "DHHC-1:00:d:")] {
+            tree.set("dhchap_ctrl_secret", former);
+            controller().replace_secrets(&secrets).await.unwrap();
+            assert!(!controller().retries_other_secret(&secrets));
+            let stored = attribute(&tree.0.join("dhchap_ctrl_secret"));
+            assert_eq!(stored.unwrap(), wanted);
+        }
     }
 
     #[test]

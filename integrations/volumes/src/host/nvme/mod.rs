@@ -1,7 +1,7 @@
 //! [`Nvme`]: controllers of the kernel's NVMe/TCP host, under the drivers' own host NQN.
 //!
 //! The kernel joins a disk's controllers into one device, and reconnects them. This module only
-//! creates and deletes them, and needs neither nvme-cli nor a daemon.
+//! creates and deletes them and renews their secrets, and needs neither nvme-cli nor a daemon.
 
 mod discovery;
 mod fabrics;
@@ -26,6 +26,8 @@ use crate::service::Patience;
 
 /// One discovery log serves all disks in a round of updates, and is too old for the next round.
 const LOG_LIFETIME: Duration = Duration::from_secs(10);
+/// A controller retries every second, so one that a running node accepts is connected by then.
+const RECONNECT_TIME: Duration = Duration::from_secs(3);
 
 pub(super) struct Nvme {
     host: Identity,
@@ -109,6 +111,7 @@ impl Initiator for Nvme {
         let Some(Controller { subsystem, .. }) = self.controllers(disk).pop() else {
             return Ok(());
         };
+        let renewed = self.renew_secrets(&subsystem).await;
         let mut urls = self.discover_urls(&subsystem).await?;
         // The order in which all hosts try them.
         urls.sort_by_cached_key(|url| names::hash(url));
@@ -127,7 +130,7 @@ impl Initiator for Nvme {
             }
         }
         match causes.is_empty() {
-            true => Ok(()),
+            true => renewed,
             false => Err(Kind::Unavailable.because(causes.join("; "))),
         }
     }
@@ -166,6 +169,36 @@ impl Nvme {
             causes.extend(adding.await.err().map(|error| error.message));
         }
         causes
+    }
+
+    /// Gives the file's secrets to the controllers that their nodes refuse. The others keep theirs,
+    /// since the file may change long before the disk does.
+    async fn renew_secrets(&self, subsystem: &Subsystem) -> Result<()> {
+        let secrets = self.secrets.read().await?;
+        let outdated = || {
+            let mut controllers = self.controllers(&subsystem.disk);
+            controllers.retain(|one| one.retries_other_secret(&secrets));
+            controllers
+        };
+        let mut serving = Vec::new();
+        for controller in outdated() {
+            let entries = discover(&self.host, controller.portal).await;
+            if entries.is_ok_and(|all| all.iter().any(|entry| entry.nqn == subsystem.nqn)) {
+                serving.push(controller.portal);
+            }
+        }
+        if serving.is_empty() {
+            return Ok(());
+        }
+        tokio::time::sleep(RECONNECT_TIME).await;
+        for controller in outdated() {
+            if serving.contains(&controller.portal) {
+                let (disk, portal) = (&subsystem.disk, controller.portal);
+                eprintln!("{disk} gets the new NVMe secret for its path at {portal}");
+                controller.replace_secrets(&secrets).await?;
+            }
+        }
+        Ok(())
     }
 
     /// The URLs of its portals, also of those that are down. Empty if no path is connected.
