@@ -53,6 +53,27 @@ nvme_has_paths() {
         [ "$(grep -c 'live inaccessible' <<< "$paths")" = $(($2 - 1)) ] && [ -b "/tmp/$1" ]
 }
 
+# nvme_give ATTRIBUTE FILE: every controller gets the secret in the file.
+nvme_give() {
+    local attribute
+    for attribute in /sys/class/nvme/*/"$1"; do
+        printf %s "$(< "$2")" > "$attribute"
+    done
+}
+
+# nvme_is_denied COUNT: so many controllers have each been refused three times for their secret.
+nvme_is_denied() {
+    same "$1" "$(dmesg | grep -o 'nvme[0-9]*: qid 0 failed to receive success1, nvme status 21$' |
+        sort | uniq -c | awk '$1 >= 3' | wc -l)"
+}
+
+# nvme_keeps_retrying DISK COUNT: so many of three paths are refused, and none is given up.
+nvme_keeps_retrying() {
+    dmesg --clear
+    nvme_until nvme_is_denied "$2"
+    same "3 $((3 - $2))" "$(nvme_paths "$1" | wc -l) $(nvme_paths "$1" | grep -c ' live ')"
+}
+
 # nvme_disconnect DISK [HOST]
 nvme_disconnect() {
     if [ $# = 1 ]; then

@@ -417,10 +417,10 @@ class NvmeSecret(Guard):
     def check(self, subject):
         cluster, name = subject.cluster, subject.name
         eventually(lambda: refused(subject.read_over_nvme, because="0x191"))
-        refused(subject.read_over_nvme, login=Login(new_secret()), because="00f1")
+        refused(subject.read_over_nvme, login=Login(new_secret()), because="status 0x15")
         if name.endswith("-copy"):
             # A backup has no secret.
-            refused(subject.read_over_nvme, login=self.login, because="00f1")
+            refused(subject.read_over_nvme, login=self.login, because="status 0x15")
         else:
             eventually(lambda: subject.read_over_nvme(login=self.login))
         refused(subject.read)
@@ -446,7 +446,7 @@ class NbdTls(Guard):
         cluster, name = subject.cluster, subject.name
         own = cluster.certify("listed", f"--tenant {subject.people.tenant(subject.role)}")
         eventually(lambda: cluster.over_nbds(name, READ, own))
-        refused(cluster.over_nbd, name, READ)
+        refused(cluster.over_nbd, name, READ, because="TLS negotiation required")
         assert f'"{name}"'.encode() not in listed_over_nbd(f"nbd://{cluster.nbd}")
         for folder in outsiders(subject):
             refused(cluster.over_nbds, name, READ, folder, because="export not available")

@@ -395,7 +395,7 @@ def test_chap_and_an_nvme_secret_open_one_protocol_each_and_a_new_secret_ends_a_
             raise AssertionError("it still serves")
 
         eventually(check_closed)
-    refused(disk.read_over_nvme, login=first)
+    refused(disk.read_over_nvme, login=first, because="status 0x15")
     eventually(lambda: disk.read_over_nvme(login=second))
     refused(disk.cli, f"disk set NAME --nvme-secret-file {write_secret('both', 'DHHC-1:00:a:')}")
     assert nvme.status_of(nvme.Controller, AWAY.nvme, subsystem) == nvme.AUTHENTICATION_REQUIRED

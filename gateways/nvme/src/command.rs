@@ -114,6 +114,8 @@ impl Status {
     pub(crate) const COMMAND_SEQUENCE_ERROR: Self = Self::permanent(0x0c);
     pub(crate) const SGL_LENGTH_INVALID: Self = Self::permanent(0x0f);
     pub(crate) const SGL_TYPE_INVALID: Self = Self::permanent(0x11);
+    /// Without "do not retry": the host's secret may be the disk's later.
+    pub(crate) const OPERATION_DENIED: Self = Self(0x15);
     pub(crate) const SGL_OFFSET_INVALID: Self = Self::permanent(0x16);
     pub(crate) const WRITE_PROTECTED: Self = Self::permanent(0x20);
     pub(crate) const TRANSIENT_TRANSPORT_ERROR: Self = Self(0x22);

@@ -19,11 +19,12 @@ use crate::run::expected;
 
 const GUEST: &str = "nqn.2026-01.test:guest";
 const OTHER: &str = "nqn.2026-01.test:other";
-/// A host's secret, a controller's, and a third.
-pub(super) const SECRETS: [&str; 3] = [
+/// A host's secret and a controller's, and the next two.
+pub(super) const SECRETS: [&str; 4] = [
     "DHHC-1:00:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQHMnzFi:",
     "DHHC-1:01:AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgJvwX3v:",
     "DHHC-1:01:AwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMDAwMOC0aU:",
+    "DHHC-1:00:BAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBARoepQu:",
 ];
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -244,9 +245,10 @@ pub(super) fn guards(lab: &mut Lab) -> anyhow::Result<()> {
     guest.run("nvme_disconnect guarded")
 }
 
-/// Both sides prove their secrets, on every path and after a failover. A new secret costs no error.
+/// Both sides prove their secrets on every path. New secrets cost no path and no error, whichever
+/// side gets them first.
 pub(super) fn secrets(lab: &mut Lab) -> anyhow::Result<()> {
-    let names = ["host.key", "controller.key", "next.key"];
+    let names = ["host.key", "controller.key", "next.key", "next-ctrl.key"];
     for (name, secret) in names.into_iter().zip(SECRETS) {
         std::fs::write(lab.folder.join(name), secret)?;
         std::fs::set_permissions(lab.folder.join(name), PermissionsExt::from_mode(0o600))?;
@@ -267,18 +269,28 @@ pub(super) fn secrets(lab: &mut Lab) -> anyhow::Result<()> {
     disk.connect(&mut guest, &HOSTS, "")?;
     guest.run("dmesg | grep 'authenticated with hash hmac(sha256) dhgroup ffdhe2048'")?;
     guest.run("dmesg | grep 'controller authenticated'; nvme_start_load /tmp/secret")?;
+
+    // The host changes first, and the holder restarts before the disk follows.
+    guest.run("nvme_give dhchap_secret next.key; nvme_give dhchap_ctrl_secret next-ctrl.key")?;
+    guest.run("nvme_pause 'new secrets on the host'")?;
+    lab.cluster.nodes[0].wait_for_log("the host's secret is wrong")?;
     Failure::Kill.begin(lab, &mut guest, 0)?;
     Failure::Kill.end(lab, 0)?;
-    disk.await_paths(&mut guest, HOSTS.len(), "")?;
-
-    guest.run("for f in /sys/class/nvme/*/dhchap_secret; do printf %s $(< next.key) > $f; done")?;
-    guest.run("nvme_pause 'new secret on the host'")?;
-    lab.ask("disk set secret --nvme-secret-file next.key")?;
-    for node in &lab.cluster.nodes {
+    guest.run("nvme_keeps_retrying secret 1")?;
+    let next = "--nvme-secret-file next.key --nvme-controller-secret-file next-ctrl.key";
+    lab.ask(&format!("disk set secret {next}"))?;
+    for node in &lab.cluster.nodes[1..] {
         node.wait_for_log("NVMe secrets have changed")?;
     }
     disk.await_paths(&mut guest, HOSTS.len(), "")?;
-    guest.run("nvme_pause 'new secret on the disk'; nvme_stop_load")
+    guest.run("nvme_pause 'new secrets on the disk'")?;
+
+    // The disk changes first. The host's secret opens no path, and the host gives none up.
+    lab.ask(&format!("disk set secret {flags}"))?;
+    guest.run("nvme_keeps_retrying secret 3")?;
+    guest.run("nvme_give dhchap_ctrl_secret controller.key; nvme_give dhchap_secret host.key")?;
+    disk.await_paths(&mut guest, HOSTS.len(), "")?;
+    guest.run("nvme_stop_load")
 }
 
 /// How a node is lost.

@@ -484,6 +484,36 @@ async fn an_existing_nvme_secret_is_wrapped_once_a_node_has_a_key_service() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_nvme_controller_secret_is_replaced_only_with_the_host_secret() {
+    let key = |byte| json!(hedgerow_protocol::NvmeKey::untransformed([byte; 32]).to_text());
+    let both = |host, own| json!({"nvme_secret": key(host), "nvme_controller_secret": key(own)});
+    let alone = |own| json!({"nvme_controller_secret": key(own)});
+    for is_wrapped in [false, true] {
+        let (mut cluster, _stores) = stores(Cluster::empty()).await;
+        if is_wrapped {
+            cluster.key_service = Some(Arc::new(Service::default()));
+        }
+        let front = cluster.add(4).await;
+        let admin = front.admin();
+        let spec = json!({"name": "db", "size_bytes": 1 << 20, "access": {"nvme_secret": key(1)}});
+        admin.provision_disk(form(spec), None).await.unwrap();
+        set_access(&admin, alone(2)).await.unwrap();
+        assert_eq!(counts(&front).await.0 > 0, is_wrapped);
+        for access in [alone(3), both(1, 3)] {
+            let refusal = set_access(&admin, access).await.unwrap_err().message;
+            assert!(refusal.contains("needs a new host secret"), "{refusal}");
+        }
+        let (host, none) = (
+            json!({"nvme_secret": key(5)}),
+            json!({"nvme_controller_secret": null}),
+        );
+        for access in [both(1, 2), both(4, 3), host, none] {
+            set_access(&admin, access).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_secret_of_a_pair_is_wrapped_and_counted_in_both_clusters() {
     use super::peers::{add, invite, only_peer, two};
     let mut world = Cluster::empty();

@@ -70,6 +70,11 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// Whether the host and the disk have different secrets, as they do during every change.
+    pub(crate) const fn is_mismatch(self) -> bool {
+        matches!(self, Self::WrongSecret | Self::NoControllerSecret)
+    }
+
     /// The reason code explanation of Failure1.
     const fn explanation(self) -> u8 {
         match self {

@@ -3,13 +3,14 @@
 //! Invariants: until that has succeeded the queue belongs to no controller, and the host has no
 //! session on the disk; a connection gets one attempt, within the time that it has for Connect. A
 //! queue may authenticate again later, and keeps working if that fails: Linux does so when it is
-//! given the next secret.
+//! given the next secret. A new queue with other secrets than the disk's gets a retryable status in
+//! place of Failure1, so that its host keeps reconnecting until both have the same secrets.
 
 use bytes::Bytes;
 use tokio::sync::Mutex;
 
 use super::Connection;
-use crate::auth::{self, Exchange, Secrets};
+use crate::auth::{self, Exchange, Failure, Secrets};
 use crate::command::{Answer, Command, Status, index};
 use crate::connect::Connect;
 use crate::target::Admission;
@@ -51,10 +52,15 @@ impl Connection {
         }
         // One command at a time, so that a connection holds one message.
         let mut slot = (login.exchange.try_lock()).map_err(|_| Status::COMMAND_SEQUENCE_ERROR)?;
-        let had_failed = matches!(slot.as_ref().and_then(Exchange::outcome), Some(Err(_)));
+        let failed = (slot.as_ref()).and_then(|exchange| exchange.outcome()?.err());
         let mut message = Vec::new();
         if command.fabrics_type() == Some(auth::RECEIVE) {
             command.check_output(length)?;
+            // After Failure1, Linux 6.10 and later delete the controller, whatever its
+            // `ctrl_loss_tmo`. Closing the connection would leave this command to time out.
+            if self.binding.get().is_none() && failed.is_some_and(Failure::is_mismatch) {
+                return Err(Status::OPERATION_DENIED);
+            }
             message = slot.as_mut().ok_or(Status::CONNECT_BUSY)?.receive();
             message.resize(index(length), 0);
         } else {
@@ -70,7 +76,7 @@ impl Connection {
                 let admitted = self.admit_proven(login, exchange.secrets()).await;
                 admitted.inspect_err(|_| *slot = None)?;
             }
-            Some(Err(failure)) if !had_failed => {
+            Some(Err(failure)) if failed.is_none() => {
                 let Connect {
                     host_nqn,
                     subsystem_nqn,

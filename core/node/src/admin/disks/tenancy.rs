@@ -130,6 +130,7 @@ impl Disks {
         let before = Some((&former, &entry.options));
         self.settle_rules(edit, before, &mut tenancy.rules).await?;
         self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;
+        self.secrets.check_nvme_change(&former, &tenancy.rules)?;
         let guarding = (self.guards).guard_handover(&entry, tenant, edit.former_access());
         let handover = guarding.boxed().await?;
         let command = TenancyCommand::ChangeDisk {

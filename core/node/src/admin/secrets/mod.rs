@@ -116,6 +116,32 @@ impl Secrets {
         Ok(())
     }
 
+    /// Refuses another NVMe controller secret beside the same host secret. A host that expects
+    /// the former one would pass its own proof, reject the controller's, and give its paths up for
+    /// good. A host with another host secret is refused before that, and keeps reconnecting.
+    pub(super) fn check_nvme_change(
+        &self,
+        former: &AccessRules,
+        rules: &AccessRules,
+    ) -> Result<(), AdminError> {
+        let (before, after) = (former.logins(), rules.logins());
+        let (mut before, mut after) = (before.unwrap_or_default(), after.unwrap_or_default());
+        if before != after {
+            // A secret whose key is missing stays wrapped, and can be replaced like any other.
+            self.secret_keys.unwrap_held(&mut before);
+            self.secret_keys.unwrap_held(&mut after);
+        }
+        let controllers = (before.nvme_controller_secret).zip(after.nvme_controller_secret);
+        let is_replaced = controllers.is_some_and(|(old, new)| old != new);
+        match is_replaced && before.nvme_secret == after.nvme_secret {
+            true => Err(AdminError::invalid(
+                "a new NVMe controller secret needs a new host secret in the same change: \
+                 otherwise hosts that expect the former one give up their paths for good",
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Wraps the secrets of CHAP and of NVMe in `rules` that are in the clear.
     pub(super) async fn wrap_rules(&self, rules: &mut AccessRules) -> Result<(), AdminError> {
         let mut logins = rules.logins().map_err(AdminError::invalid)?;
