@@ -107,8 +107,8 @@ impl MirrorRecord {
         if self.is_serving() && member.is_some_and(|it| self.removal_refusal(&[it.disk]).is_none())
         {
             return format!(
-                "{disk} belongs to mirror {name}; to take it out, run `hedgerow mirror remove \
-                 {name} {disk}`"
+                "{disk} belongs to mirror {name}: take it out of the mirror first (CLI: `hedgerow \
+                 mirror remove {name} {disk}`)"
             );
         }
         let text = match self.role {
