@@ -285,7 +285,24 @@ fn problem(status: StatusCode, bytes: &[u8]) -> Error {
         _ if status == StatusCode::CONFLICT => Kind::Refused,
         _ => Kind::Unavailable,
     };
-    kind.because(detail)
+    kind.because(for_users(code, detail))
+}
+
+/// `detail` without the advice that the users of a driver cannot follow. A driver never forces, and
+/// does not pass on the API's parameters, which its hints name: `(REST: ?purge=true)`.
+fn for_users(code: &str, detail: &str) -> String {
+    if matches!(code, "force_required" | "held") {
+        let ends = [": ", "; "].into_iter().filter_map(|end| detail.find(end));
+        return detail[..ends.min().unwrap_or(detail.len())].to_owned();
+    }
+    let (mut kept, mut rest) = (String::new(), detail);
+    while let Some((before, hint)) = rest.split_once(" (REST: ")
+        && let Some((_, after)) = hint.split_once(')')
+    {
+        kept.push_str(before);
+        rest = after;
+    }
+    kept + rest
 }
 
 async fn read_text(path: &std::path::Path) -> anyhow::Result<String> {
@@ -331,6 +348,22 @@ mod tests {
         let kind = |body: &str| problem(StatusCode::NOT_FOUND, body.as_bytes()).kind;
         assert_eq!(kind(r#"{"code":"not_found","detail":""}"#), Kind::NotFound);
         assert_eq!(kind("<h1>Not Found</h1>"), Kind::Unavailable);
+    }
+
+    #[test]
+    fn an_error_has_no_advice_that_needs_the_rest_api() {
+        let message = |code: &str, detail: &str| {
+            let body = serde_json::json!({ "code": code, "detail": detail }).to_string();
+            problem(StatusCode::CONFLICT, body.as_bytes()).message
+        };
+        for (code, cause, advice) in [
+            ("held", "db@a is held by b", ": release it, or force; or"),
+            ("force_required", "db is in use by iqn.a:b", ": force it"),
+            ("force_required", "db@a is held by b", "; add ?force=true"),
+            ("refused", "purge (a, b)", " (REST: ?purge=true) (REST: c)"),
+        ] {
+            assert_eq!(message(code, &format!("{cause}{advice}")), cause);
+        }
     }
 
     #[tokio::test]

@@ -234,12 +234,8 @@ impl Volumes {
             let (path, etag) = (path(name)?, disk.etag.as_deref());
             let deleting = (self.0).call_if::<Value>(Method::DELETE, &path, &Value::Null, etag);
             match found(deleting.await) {
-                Err(error) if error.kind == Kind::Busy && patience.wait().await => {}
-                // The API's advice to use force is not for the users of a driver.
-                Err(error) if error.kind == Kind::InUse && !patience.wait().await => {
-                    return Err(Kind::InUse.because(format!("{name} is in use by a host")));
-                }
-                Err(error) if error.kind == Kind::InUse => {}
+                Err(error)
+                    if matches!(error.kind, Kind::Busy | Kind::InUse) && patience.wait().await => {}
                 deleted => return deleted.map(drop),
             }
         }
