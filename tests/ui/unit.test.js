@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import { SIZE_UNITS, quantity, valueOf } from "../../api/ui/components/quantity.js";
+import { withCommands } from "../../api/ui/components/prose.js";
+import { SIZE_UNITS, TIME_UNITS, quantity, valueOf } from "../../api/ui/components/quantity.js";
 import {
   accessChange,
   accessQuestion,
@@ -12,10 +13,18 @@ import {
 } from "../../api/ui/dialogs/access-fields.js";
 import { exportRow } from "../../api/ui/dialogs/export-fields.js";
 import { scheduleOf, scheduleValues } from "../../api/ui/dialogs/schedule-fields.js";
-import { path, warningsOf } from "../../api/ui/lib/api.js";
+import { path, problemOf, warningsOf } from "../../api/ui/lib/api.js";
 import { withRule } from "../../api/ui/lib/bucket-rules.js";
 import { changeEach } from "../../api/ui/lib/bulk.js";
-import { bytes, latency, plainWords, printable } from "../../api/ui/lib/format.js";
+import {
+  atMost,
+  bytes,
+  duration,
+  latency,
+  plainWords,
+  printable,
+  sentence,
+} from "../../api/ui/lib/format.js";
 import { ailingDisks } from "../../api/ui/lib/health.js";
 import {
   admittedUrls,
@@ -298,4 +307,38 @@ test("a host is offered only the protocols that the disk's initiators can use", 
 test("a critical disk is named before a degraded one", () => {
   const disks = ["ok", "degraded", "critical"].map((health) => ({ health }));
   assert.deepEqual(ailingDisks(disks), [disks[2], disks[1]]);
+});
+
+test("a message keeps a name as it is, and loses the hints for other interfaces", () => {
+  for (const text of ["db is backed up", "a is backed up", "disk has no copy", "data: 2 copies"]) {
+    assert.equal(sentence(text), text);
+  }
+  const refusal = "disk db is in the trash (a, b): purge it (CLI: --purge) (REST: ?purge=true).";
+  assert.equal(sentence(refusal), "Disk db is in the trash (a, b): purge it.");
+  const [, code, rest] = withCommands("lower `capacity` (CLI: `hedgerow pool list`) first");
+  assert.deepEqual([code.type, code.props.children, rest], ["code", "capacity", " first"]);
+});
+
+test("a malformed value is named in words", async () => {
+  const problem = { field: "quota.size_bytes", detail: "quota.size_bytes: expected an integer" };
+  const error = await problemOf(Response.json(problem, { status: 400 }));
+  assert.equal(error.message, "Size: expected an integer");
+});
+
+test("a duration is not rounded to another one", () => {
+  const texts = [59.6, 90, 3599, 5400, 86_400, 60 * 3600, 45.1 * 86_400].map(duration).join(", ");
+  assert.equal(texts, "1 min, 1 min 30 s, 1 h, 1 h 30 min, 24 h, 2 days 12 h, 45 days");
+  assert.equal(atMost(2.5 * 3600 + 1), "2 h 31 min");
+});
+
+test("a field shows an amount as it was typed", () => {
+  for (const [amount, unit, units, step] of [
+    ["0.01", "GiB", SIZE_UNITS, 1],
+    ["0.01", "GiB", SIZE_UNITS, 4096],
+    ["1536", "MiB", SIZE_UNITS, 512],
+  ]) {
+    const typed = { amount, unit, units };
+    assert.deepEqual(quantity(valueOf(typed, step), units, step), typed);
+  }
+  assert.equal(valueOf({ amount: "1.1", unit: "hours", units: TIME_UNITS }), 3960);
 });

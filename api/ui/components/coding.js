@@ -1,8 +1,9 @@
 // Erasure coding: how much of a disk or of the cluster is coded, and the room with each scheme.
 
-import { UNKNOWN, bytes, capitalise } from "../lib/format.js";
+import { UNKNOWN, bytes, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { Stat } from "./layout.js";
+import { withCommands } from "./prose.js";
 
 /** @import * as Api from "hedgerow-api" */
 
@@ -11,7 +12,8 @@ export function codingFigures(coding) {
   if (!coding) return false;
   const { coded_bytes: coded, fragment_bytes: raw, obstacle } = coding;
   const ratio = coded > 0 ? `${(raw / coded).toFixed(2)} ×` : UNKNOWN;
-  const reason = obstacle && html`<span class="toned warn">${capitalise(obstacle)}</span>`;
+  const reason =
+    obstacle && html`<span class="toned warn">${withCommands(sentence(obstacle))}</span>`;
   return html`<section class="columns stats" aria-label="Coded data">
     <${Stat} label="Erasure-coded" value=${bytes(coded)} detail="Without parity" />
     <${Stat} label="Measured ratio" value=${ratio} detail="${bytes(raw)} of fragments" />

@@ -9,7 +9,6 @@ import { session } from "../lib/session.js";
 import { Store, useStore } from "../lib/store.js";
 import { Checkbox } from "./fields.js";
 import { Button, Facts, Notice } from "./layout.js";
-import { withCommands } from "./prose.js";
 import { toast } from "./toasts.js";
 
 /** @import { View } from "../lib/html.js" */
@@ -83,7 +82,18 @@ export function Dialog({ title, wide, children }) {
     // Without a field, Cancel gets the focus, so that Enter confirms nothing by accident.
     const first = dialog?.querySelector(":is(input, select, textarea):enabled, footer button");
     if (first instanceof HTMLElement) first.focus();
-    return () => dialog?.close();
+    // Warnings that load later, or a phone's keyboard, must not push the field below the footer.
+    const body = dialog?.querySelector(".dialog-body");
+    const reveal = () => {
+      if (body?.contains(document.activeElement) && document.activeElement === first)
+        first?.scrollIntoView({ block: "nearest" });
+    };
+    const sizes = new ResizeObserver(reveal);
+    for (const box of body ? [body, ...body.children] : []) sizes.observe(box);
+    return () => {
+      sizes.disconnect();
+      dialog?.close();
+    };
   }, []);
   // A dialog that was replaced gets its close event when the next one is already open.
   const onClose = () => element.current?.isConnected && closeDialog();
@@ -167,7 +177,7 @@ export function FormDialog({ title, action, danger, wide, note, onSubmit, childr
     error instanceof Conflict
       ? html`<${ConflictNotice} conflict=${error} overwrite=${props.overwrite}
           onOverwrite=${() => save(error.now)} />`
-      : error && html`<${Notice} tone="bad">${withCommands(error.message)}<//>`;
+      : error && html`<${Notice} tone="bad">${error.message}<//>`;
   // A field in a closed <details> cannot show why it is invalid.
   const reveal = (/** @type {Event} */ event) =>
     /** @type {Element} */ (event.target).closest("details")?.setAttribute("open", "");

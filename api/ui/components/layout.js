@@ -1,9 +1,10 @@
 // The building blocks of a page: its header, cards, lists of facts, badges and meters.
 
-import { useEffect } from "../vendor/preact-hooks.js";
+import { useEffect, useRef, useState } from "../vendor/preact-hooks.js";
 import { UNKNOWN, absoluteTime, relativeTime } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { Icon } from "./icon.js";
+import { withCommands } from "./prose.js";
 
 /** @import { View } from "../lib/html.js" */
 /** @typedef {"ok" | "warn" | "bad" | "info" | "neutral"} Tone */
@@ -75,11 +76,12 @@ export function Badge({ tone = "neutral", icon, children }) {
   return html`<span class="badge ${tone}">${mark}${children}</span>`;
 }
 
-/** @param {{ tone: Tone, action?: View, children: View }} props */
+/** @param {{ tone: Tone, action?: View, children: View }} props text may be a server's message */
 export function Notice({ tone, action, children }) {
+  const parts = [children].flat().map((one) => (typeof one === "string" ? withCommands(one) : one));
   return html`<div class="notice ${tone}" role=${tone === "bad" ? "alert" : undefined}>
     <${Icon} name=${tone} />
-    <div class="grow">${children}</div>
+    <div class="grow">${parts}</div>
     ${action}
   </div>`;
 }
@@ -109,14 +111,28 @@ export function Ago({ time }) {
 }
 
 /**
+ * A button whose `onClick` returns a promise is busy until that settles. The second click of a
+ * double click counts only after a finished step of the same button, as on Next. So it neither
+ * repeats a request, nor confirms a dialog that has opened under the pointer.
  * @param {{ kind?: string, icon?: string, label?: string, children?: View,
- *   onClick?: () => void, disabled?: boolean, type?: string }} props
+ *   onClick?: () => unknown, disabled?: boolean, type?: string }} props
  *   `kind` is any of "primary", "danger", "quiet" and "small"; `label` is for assistive technology
  */
-export function Button({ kind = "", icon, label, children, ...rest }) {
+export function Button({ kind = "", icon, label, children, onClick, ...rest }) {
+  const [busy, setBusy] = useState(false);
+  const repeats = useRef(false);
+  const click = (/** @type {MouseEvent} */ event) => {
+    if (busy || (event.detail > 1 && !repeats.current)) return event.preventDefault();
+    const work = onClick?.();
+    repeats.current = onClick !== undefined && !(work instanceof Promise);
+    if (!(work instanceof Promise)) return;
+    setBusy(true);
+    void work.finally(() => setBusy(false));
+  };
   return html`<button type="button" class="button ${kind} ${children ? "" : "square"}"
-    aria-label=${label} title=${children ? undefined : label} ...${rest}>
-    ${icon && html`<${Icon} name=${icon} />`}${children}
+    aria-label=${label} title=${children ? undefined : label} aria-busy=${busy || undefined}
+    onClick=${click} ...${rest}>
+    ${icon && !busy && html`<${Icon} name=${icon} />`}${children}
   </button>`;
 }
 

@@ -1,10 +1,11 @@
 // How much room is left, and for how long.
 
-import { UNKNOWN, bytes, capitalise, plural } from "../lib/format.js";
+import { UNKNOWN, bytes, capitalise, plural, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { nextLoss } from "../lib/next-loss.js";
 import { schemeRoom } from "./coding.js";
 import { Meter, Stat } from "./layout.js";
+import { withCommands } from "./prose.js";
 
 /** @import * as Api from "hedgerow-api" */
 
@@ -52,7 +53,7 @@ function lostNode(status) {
   const verdict = can ? "Can be rebuilt" : html`<span class="toned warn">Cannot be rebuilt</span>`;
   const reason = obstacle ?? (can && "the other nodes have room for its copies");
   return html`<${Stat} label="A lost node" value=${can == null ? UNKNOWN : verdict}
-    detail=${reason && capitalise(reason)} />`;
+    detail=${reason && withCommands(sentence(reason))} />`;
 }
 
 /** @param {Api.ClusterStatus} status */

@@ -44,8 +44,13 @@ export function usePages(base, filter = {}, intervalMs = undefined) {
     setTrail({ list, cursors: to });
     scrollTo(0, 0);
   };
-  const total = resource.data?.total;
-  const pages = total ? ` of ${count(Math.ceil(total / PAGE_ITEMS))}` : "";
+  const { items, prefixes, total } = resource.data ?? {};
+  // All that was on the last page has been deleted.
+  const isPastEnd = resource.path === target && items?.length === 0 && !prefixes?.length && !next;
+  if (isPastEnd && cursors.length > 0) setTrail({ list, cursors: cursors.slice(0, -1) });
+  // Earlier pages may have lost items since they were turned.
+  const last = Math.max(Math.ceil(total / PAGE_ITEMS), cursors.length + (next ? 2 : 1));
+  const pages = total ? ` of ${count(last)}` : "";
   const pager =
     (next || cursors.length > 0) &&
     html`<nav class="row" aria-label="Pages">

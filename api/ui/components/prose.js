@@ -1,14 +1,15 @@
 // The little Markdown that the API writes: commands in its messages, and in its reference
 // paragraphs, bullet lists, `code` and **bold**.
 
+import { plainWords } from "../lib/format.js";
 import { html } from "../lib/html.js";
 
 /**
- * Sets the commands in a message as code. The rest may quote users' text, and stays as it is.
+ * A message in `plainWords`, with what it has between backticks set as code.
  * @param {string} text
  */
 export function withCommands(text) {
-  const parts = text.split(/`(hedgerow [^`]+)`/);
+  const parts = plainWords(text).split(/`([^`]+)`/);
   return parts.map((part, index) => (index % 2 === 0 ? part : html`<code>${part}</code>`));
 }
 

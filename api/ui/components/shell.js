@@ -1,6 +1,12 @@
 // The frame of the console: the navigation, the account, and the page of the current route.
 
-import { useEffect, useErrorBoundary, useRef, useState } from "../vendor/preact-hooks.js";
+import {
+  useEffect,
+  useErrorBoundary,
+  useLayoutEffect,
+  useRef,
+  useState,
+} from "../vendor/preact-hooks.js";
 import { hasCode } from "../lib/api.js";
 import { capitalise } from "../lib/format.js";
 import { html } from "../lib/html.js";
@@ -13,6 +19,7 @@ import { isPlugIn } from "../lib/vsphere.js";
 import { NAVIGATION } from "../pages/index.js";
 import { DialogHost } from "./dialog.js";
 import { Segments } from "./fields.js";
+import { keepFocus } from "./focus.js";
 import { Icon } from "./icon.js";
 import { Badge, Button, Card, Page } from "./layout.js";
 import { Empty, Failure } from "./states.js";
@@ -36,6 +43,7 @@ export function Shell({ identity }) {
     scrollTo(0, 0);
     focusMain();
   }, [section, item]);
+  useLayoutEffect(() => keepFocus(/** @type {HTMLElement} */ (main.current)), []);
   return html`<div class="shell">
     <${Sidebar} identity=${identity} section=${section} onSkip=${focusMain} />
     <main ref=${main} tabindex="-1">

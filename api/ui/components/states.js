@@ -34,7 +34,7 @@ export function Failure({ error, onRetry = reloadAll }) {
   const retry = html`<${Button} onClick=${onRetry}>Try again<//>`;
   return html`<div role="alert">
     <${Empty} icon="bad" tone="bad" title="This could not be loaded" action=${retry}>
-      ${error.message}
+      ${withCommands(error.message)}
     <//>
   </div>`;
 }

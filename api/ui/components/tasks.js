@@ -1,6 +1,6 @@
 // A table of tasks, and the progress of one.
 
-import { bytes, capitalise } from "../lib/format.js";
+import { bytes, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { Ago, Meter, statusBadge } from "./layout.js";
 import { withNodeName } from "./node-names.js";
@@ -45,7 +45,7 @@ export function taskProgress(task) {
   const percent = task.state === "running" && total ? Math.floor((done / total) * 100) : null;
   const amount = `${percent} %${unit === "bytes" ? ` of ${bytes(total)}` : ""} · `;
   return html`<span class="small">
-      ${percent !== null && amount}${withCommands(capitalise(message))}
+      ${percent !== null && amount}${withCommands(sentence(message))}
     </span>
     ${
       percent !== null &&

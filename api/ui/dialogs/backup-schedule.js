@@ -4,9 +4,10 @@ import { FormDialog, openDialog } from "../components/dialog.js";
 import { Checkbox, Segments, TextField, useForm } from "../components/fields.js";
 import { NameChoice } from "../components/name-choice.js";
 import { useList } from "../components/pager.js";
+import { withCommands } from "../components/prose.js";
 import { QuantityField, TIME_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { path, send, warnings } from "../lib/api.js";
-import { capitalise } from "../lib/format.js";
+import { sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { exchangeIf, seen } from "../lib/seen.js";
 import { may } from "../lib/session.js";
@@ -30,10 +31,10 @@ export function schedulePath({ kind, name }) {
  * @param {{ preview: Api.BackupSchedulePreview, onSubmit: () => Promise<string> }} props
  */
 function ConfirmSchedule({ preview, onSubmit }) {
-  const sentence = (/** @type {string} */ text) => html`<p>${capitalise(text)}.</p>`;
+  const paragraph = (/** @type {string} */ text) => html`<p>${withCommands(sentence(text))}.</p>`;
   return html`<${FormDialog} title="Replace the schedule?" action="Replace schedule" danger
     onSubmit=${onSubmit}>
-    ${preview.warnings.map(sentence)} ${preview.notes.map(sentence)}
+    ${preview.warnings.map(paragraph)} ${preview.notes.map(paragraph)}
   <//>`;
 }
 

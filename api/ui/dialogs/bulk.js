@@ -123,6 +123,7 @@ export function ProtectDisks({ disks, noun }) {
 /** @param {Api.DiskDetails} disk */
 function deletionObstacle(disk) {
   if (disk.protected) return "It is protected.";
+  if (disk.mirror) return `It belongs to mirror ${disk.mirror.name}.`;
   // Its own dialog shows its objects and their locks.
   return disk.kind === "bucket" && "A bucket is deleted on its own page.";
 }

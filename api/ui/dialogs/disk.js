@@ -168,7 +168,8 @@ export function RenameDisk({ disk }) {
 
 /** @param {{ disk: Api.DiskDetails }} props */
 export function ResizeDisk({ disk }) {
-  const { values, bind } = useForm({ size: quantity(disk.size_bytes, SIZE_UNITS), sure: false });
+  const present = quantity(disk.size_bytes, SIZE_UNITS, disk.block_size);
+  const { values, bind } = useForm({ size: present, sure: false });
   const size = valueOf(values.size, disk.block_size) || disk.size_bytes;
   const isSmaller = size < disk.size_bytes;
   // A share loses nothing: the cluster refuses a size below what its files take.

@@ -4,7 +4,6 @@ import { useEffect, useState } from "../vendor/preact-hooks.js";
 import { FormDialog } from "../components/dialog.js";
 import { Checkbox, TextField, useForm } from "../components/fields.js";
 import { Notice } from "../components/layout.js";
-import { withCommands } from "../components/prose.js";
 import { QuantityField, TIME_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { PurgingDialog } from "../components/trash.js";
 import { hasCode, path, send } from "../lib/api.js";
@@ -68,6 +67,6 @@ export function RemoveNode({ node }) {
     disabled=${values.name !== node.name} onSubmit=${remove}>
     <p>The node leaves the cluster for good, and its certificate is refused from then on.</p>
     <${TextField} label="Type the node's name to confirm" ...${bind("name")} />
-    ${obstacle && html`<${Notice} tone="bad">${withCommands(obstacle)}<//>`}
+    ${obstacle && html`<${Notice} tone="bad">${obstacle}<//>`}
   <//>`;
 }

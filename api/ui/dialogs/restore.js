@@ -6,7 +6,7 @@ import { Checkbox, Checkboxes, NameField, SelectField, useForm } from "../compon
 import { Notice } from "../components/layout.js";
 import { useList } from "../components/pager.js";
 import { get, path, send } from "../lib/api.js";
-import { absoluteTime, bytes, capitalise } from "../lib/format.js";
+import { absoluteTime, bytes, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { policySummary } from "../lib/labels.js";
 import { asDiskName } from "../lib/snapshots.js";
@@ -25,13 +25,6 @@ const FORMER_ACCESS = Object.entries({
   keep: "Keep, also for another tenant",
   drop: "Remove",
 });
-/** The dialog's own words for a cure, by the first key that the cluster's refusal names. */
-const CURES = new Map([
-  ["tenant", "Choose a tenant, or None."],
-  ["data_centres", "Choose its data centres, or Any."],
-  ["access", "Give it rules, or choose to keep or remove the original's access."],
-  ["keep_access", "Choose to keep or remove the original's access."],
-]);
 /** The checks read the backup's manifest. After these polls, the list of tasks takes over. */
 const [POLLS_MAX, POLL_MS] = [40, 250];
 
@@ -71,15 +64,6 @@ function specOf(values) {
 }
 
 /**
- * A task's failure, with this dialog's fields in place of flags.
- * @param {string} message
- */
-function refusalText(message) {
-  const [, cause, key] = /^(.*): (?:choose|give) .*\(REST: (\w+)/.exec(message) ?? [];
-  return CURES.has(key) ? `${cause}. ${CURES.get(key)}` : message;
-}
-
-/**
  * Rejects if the task fails before it copies data. Returns whether it has passed its checks.
  * @param {Api.Task} task
  */
@@ -89,7 +73,7 @@ async function awaitChecks(task) {
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     task = await get(path`/tasks/${task.id}`);
   }
-  if (task.state === "failed") throw new Error(refusalText(task.progress.message));
+  if (task.state === "failed") throw new Error(sentence(task.progress.message));
   return !isChecking();
 }
 
@@ -131,7 +115,7 @@ export function Restore({ target, backup }) {
     <p class="muted">Makes a new ${made} from ${backup.disk}${time}.</p>
     ${
       backup.problem &&
-      html`<${Notice} tone="warn">${capitalise(backup.problem)}.<//>
+      html`<${Notice} tone="warn">${sentence(backup.problem)}.<//>
         <${Checkbox} label="Restore it with zeros for what it lacks" ...${bind("skipsDamage")} />`
     }
     <${NameField} label="Name of the new disk" maxlength="128" ...${bind("name")} />

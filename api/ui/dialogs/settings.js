@@ -12,7 +12,7 @@ import {
 } from "../components/quantity.js";
 import { send } from "../lib/api.js";
 import { changes, isUnchanged } from "../lib/changes.js";
-import { count, duration, throughput } from "../lib/format.js";
+import { count, period, throughput } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { seen, sendIf } from "../lib/seen.js";
 
@@ -33,16 +33,16 @@ export function settingTexts({
   ...rest
 }) {
   return {
-    rebuild: duration(rest.rebuild_after_ms / 1000),
+    rebuild: period(rest.rebuild_after_ms / 1000),
     rate: rate == null ? "Unlimited" : throughput(rate),
     rebalance: rest.rebalance ? "On" : "Off",
     split: blobs == null ? "Never" : `${count(blobs)} rows`,
-    window: duration(rest.tier_window_ms / 1000),
+    window: period(rest.tier_window_ms / 1000),
     hot: `${count(rest.tier_hot_requests)} requests`,
-    cold: duration(rest.tier_cold_after_ms / 1000),
+    cold: period(rest.tier_cold_after_ms / 1000),
     flash: `${rest.tier_flash_limit_percent} %`,
     newDisks: rest.new_disks_closed ? "Closed" : "Open to every host",
-    trash: rest.trash_time_ms > 0 ? duration(rest.trash_time_ms / 1000) : "No time",
+    trash: rest.trash_time_ms > 0 ? period(rest.trash_time_ms / 1000) : "No time",
   };
 }
 

@@ -1,6 +1,6 @@
 // Requests to the REST API, with the session's bearer token.
 
-import { capitalise, plainWords } from "./format.js";
+import { keyWords, sentence } from "./format.js";
 import { Store } from "./store.js";
 
 /** @typedef {"GET" | "POST" | "PUT" | "PATCH" | "DELETE"} Method */
@@ -73,7 +73,10 @@ export function withQuery(base, parameters) {
 export async function problemOf(response) {
   const problem = await response.json().catch(() => null);
   const detail = problem?.detail ?? `The server answered with status ${response.status}.`;
-  return new ApiError(response.status, problem?.code ?? "", capitalise(plainWords(detail)));
+  // Such a detail starts with the keys of the field.
+  const field = problem?.field;
+  const text = field ? keyWords(field.split(".").at(-1)) + detail.slice(field.length) : detail;
+  return new ApiError(response.status, problem?.code ?? "", sentence(text));
 }
 
 /**

@@ -2,7 +2,7 @@
 //
 // Invariant: one disk's failure does not keep the others from their change.
 
-import { capitalise } from "./format.js";
+import { sentence } from "./format.js";
 import { Conflict } from "./seen.js";
 
 /** @typedef {{ name: string, tone: "ok" | "warn" | "bad" | "info", text: string }} Result */
@@ -28,7 +28,7 @@ export async function changeEach(disks, { apply, done, obstacle }, cancel) {
     const reason = obstacle?.(disk) || (cancel.aborted && "You cancelled.");
     if (reason) return { tone: "info", text: `Skipped. ${reason}` };
     try {
-      const warnings = (await apply(disk)).warnings.map((text) => `${capitalise(text)}.`);
+      const warnings = (await apply(disk)).warnings.map((text) => `${sentence(text)}.`);
       return { tone: warnings.length > 0 ? "warn" : "ok", text: [done, ...warnings].join(" ") };
     } catch (error) {
       const facts = error instanceof Conflict ? error.differences : [];

@@ -5,6 +5,18 @@
 export const UNKNOWN = "–";
 export const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 
+const [HOUR, DAY] = [3600, 86_400];
+/** How another interface spells a cure, for which a page has a control. See `Interface` in Rust. */
+const HINT = / \((?:CLI|REST): [^)]*\)/g;
+/** The words that the server's sentences often start with. Any other may be a name. */
+const OPENERS = `the an? no not nothing that these all every only some another too
+  you disk share bucket snapshot node pool tenant class mirror peer token replication erasure quota
+  feature writes turning shrinking`;
+/** Before one of these, even such a word is a name: "a is backed up". */
+const PREDICATES = "is was has had holds exists belongs admits cannot can would does did and";
+const anyOf = (/** @type {string} */ list) => `(${list.split(/\s+/).join("|")})`;
+const OPENER = new RegExp(`^(there |its? |this |${anyOf(OPENERS)} (?!${anyOf(PREDICATES)}\\b))`);
+
 const threeDigits = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
@@ -61,13 +73,23 @@ export function latency(seconds) {
   return `${rounded(seconds * 1e6)} µs`;
 }
 
-/** @param {Figure} seconds */
+/**
+ * A measured time. Below ten of a unit it has a second one, since rounding would change it much.
+ * @param {Figure} seconds
+ */
 export function duration(seconds) {
   if (seconds == null) return UNKNOWN;
   if (seconds < 59.5) return `${Math.round(seconds)} s`;
-  if (seconds < 3570) return `${Math.round(seconds / 60)} min`;
-  if (seconds < 48 * 3600) return `${Math.round(seconds / 3600)} h`;
-  return plural(Math.round(seconds / 86_400), "day");
+  /** @type {(small: number, large: number) => number[]} */
+  const split = (small, large) => {
+    const step = seconds < 10 * large ? small : large;
+    const total = Math.round(seconds / step) * step;
+    return [Math.floor(total / large), (total % large) / small];
+  };
+  const rest = (/** @type {number} */ amount, unit = "") => (amount ? ` ${amount} ${unit}` : "");
+  const [[minutes, s], [hours, min], [days, h]] = [split(1, 60), split(60, HOUR), split(HOUR, DAY)];
+  if (minutes < 60) return `${minutes} min${rest(s, "s")}`;
+  return hours < 48 ? `${hours} h${rest(min, "min")}` : plural(days, "day") + rest(h, "h");
 }
 
 /**
@@ -77,7 +99,9 @@ export function duration(seconds) {
 export function atMost(seconds) {
   if (seconds == null) return UNKNOWN;
   if (seconds <= 120) return `${Math.ceil(seconds)} s`;
-  return seconds <= 7200 ? `${Math.ceil(seconds / 60)} min` : `${Math.ceil(seconds / 3600)} h`;
+  const minutes = Math.ceil(seconds / 60);
+  if (minutes <= 120) return `${minutes} min`;
+  return minutes < 600 ? duration(minutes * 60) : `${Math.ceil(seconds / HOUR)} h`;
 }
 
 /**
@@ -85,9 +109,9 @@ export function atMost(seconds) {
  * @param {number} seconds
  */
 export function period(seconds) {
-  const units = Object.entries({ day: 86_400, hour: 3600, minute: 60 });
+  const units = Object.entries({ day: DAY, hour: HOUR, minute: 60 });
   const [name, length] = units.find(([, one]) => seconds % one === 0) ?? ["second", 1];
-  return plural(seconds / length, name);
+  return Number.isInteger(seconds) ? plural(seconds / length, name) : `${seconds} seconds`;
 }
 
 /** @param {string} time RFC 3339 */
@@ -101,21 +125,33 @@ export function relativeTime(time) {
   const seconds = (Date.now() - Date.parse(time)) / 1000;
   if (Number.isNaN(seconds)) return time;
   if (Math.abs(seconds) < 10) return "just now";
-  return seconds > 0 ? `${duration(seconds)} ago` : `in ${duration(-seconds)}`;
+  const length = Math.abs(seconds);
+  const text = duration(length < 60 ? length : Math.round(length / 60) * 60);
+  return seconds > 0 ? `${text} ago` : `in ${text}`;
 }
 
-/** @param {string} text left as it is if it starts with a name such as `n1` or `db-1` */
+/** @param {string} text a label or a state. A message of the server needs `sentence` instead. */
 export function capitalise(text) {
   return text.replace(/^[a-z](?=[a-z]*(\s|$))/, (letter) => letter.toUpperCase());
 }
 
 /**
- * A message of the server, without the internal names of the metadata groups.
+ * A message of the server in `plainWords`, capitalised only if it does not start with a name.
+ * @param {string} message
+ */
+export function sentence(message) {
+  const text = plainWords(message);
+  return OPENER.test(text) ? capitalise(text) : text;
+}
+
+/**
+ * A message of the server, without other interfaces' hints and the metadata groups' internal names.
  * @param {string} text
  */
 export function plainWords(text) {
   const group = /(outcome unknown in )?the root metadata group( is unavailable)?/g;
   return text
+    .replace(HINT, "")
     .replace(group, (found, isUnknown, isUnavailable) =>
       isUnknown || isUnavailable ? "no answer from the cluster's metadata nodes" : found,
     )
@@ -125,6 +161,11 @@ export function plainWords(text) {
 /** @param {string} identifier such as `node_down` or `rack-aware` */
 export function words(identifier) {
   return capitalise(identifier.replace(/[-_]/g, " "));
+}
+
+/** @param {string} key of JSON, whose end may name a unit */
+export function keyWords(key) {
+  return words(key.replace(/_(bytes|seconds|ms|at)$/, ""));
 }
 
 /**

@@ -167,3 +167,11 @@ export function qosSummary({ max_iops: iops, max_bytes_per_second: bytes }) {
   const limits = [iops && `${count(iops)} IOPS`, bytes && throughput(bytes)];
   return limits.filter(Boolean).join(" · ") || "Unlimited";
 }
+
+/**
+ * Whether its contents can be changed here. A standby changes only with its primary.
+ * @param {{ read_only: boolean, mirror?: Api.DiskMirror | null }} disk or a bucket
+ */
+export function isWritable(disk) {
+  return !disk.read_only && !disk.mirror?.standby;
+}

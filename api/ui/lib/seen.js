@@ -3,7 +3,7 @@
 // Invariant: the tag that a change names is that of the object which its dialog showed.
 
 import { ApiError, exchange, get, hasCode, path, warnings, withQuery } from "./api.js";
-import { absoluteTime, bytes, period, printable, throughput, words } from "./format.js";
+import { absoluteTime, bytes, keyWords, period, printable, throughput } from "./format.js";
 import { snapshotPath } from "./snapshots.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -136,7 +136,7 @@ export const seen = {
  * @returns {string}
  */
 function labelOf(key) {
-  return LABELS[key] ?? words(key.replace(/_(bytes|seconds|ms|at)$/, ""));
+  return LABELS[key] ?? keyWords(key);
 }
 
 /**

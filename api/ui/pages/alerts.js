@@ -8,7 +8,7 @@ import { usePages } from "../components/pager.js";
 import { withCommands } from "../components/prose.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
-import { absoluteTime, capitalise, duration, words } from "../lib/format.js";
+import { absoluteTime, duration, sentence, words } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { useResource } from "../lib/resource.js";
 import { seen, sendIf } from "../lib/seen.js";
@@ -49,7 +49,7 @@ function firingEntry(alert) {
       <div class="spread">
         <strong>${titleOf(kind)}</strong><${Badge} tone=${tone}>${words(severity)}<//>
       </div>
-      <div class="muted small">${withCommands(capitalise(message))}</div>
+      <div class="muted small">${withCommands(sentence(message))}</div>
       <div class="row small">
         ${started && html`<span class="muted">Started <${Ago} time=${started} /></span>`}
         ${runbookLink(alert.runbook, "Runbook")}
@@ -79,7 +79,7 @@ function historyTable({ items }) {
   const described = (/** @type {Api.LoggedAlert} */ { id, message, runbook }) => {
     const title = titleOf(id.split(":")[0]);
     const heading = runbook ? runbookLink(runbook, title) : title;
-    return twoLines(heading, withCommands(capitalise(message)));
+    return twoLines(heading, withCommands(sentence(message)));
   };
   return table("History", items, (one) => one.started_at + one.id, [
     { title: "Alert", cell: described },

@@ -4,10 +4,11 @@ import { SearchBox } from "../components/fields.js";
 import { Card, Page, statusBadge } from "../components/layout.js";
 import { withNodeName } from "../components/node-names.js";
 import { usePages } from "../components/pager.js";
+import { withCommands } from "../components/prose.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { useFilter } from "../lib/filter.js";
-import { absoluteTime, capitalise, plainWords } from "../lib/format.js";
+import { absoluteTime, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -26,7 +27,7 @@ const OUTCOMES = {
 function change({ action, target, parameters, reason }) {
   return html`<div><code>${action}</code> ${withNodeName(target)}</div>
     <div class="muted small user-text">${parameters}</div>
-    ${reason && html`<div class="muted small">${capitalise(plainWords(reason))}</div>`}`;
+    ${reason && html`<div class="muted small">${withCommands(sentence(reason))}</div>`}`;
 }
 
 /** @param {Api.AuditEntry} entry */

@@ -5,6 +5,7 @@ import { SearchBox } from "../components/fields.js";
 import { Ago, Button, Card, Page, statusBadge } from "../components/layout.js";
 import { Menu } from "../components/menu.js";
 import { usePages } from "../components/pager.js";
+import { withCommands } from "../components/prose.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { report } from "../components/toasts.js";
@@ -12,7 +13,7 @@ import { BackUp, Expire } from "../dialogs/backup.js";
 import { Restore } from "../dialogs/restore.js";
 import { hasCode, path, send } from "../lib/api.js";
 import { useFilter } from "../lib/filter.js";
-import { bytes, capitalise, plural } from "../lib/format.js";
+import { bytes, plural, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { SLOW_POLL_MS, useResource } from "../lib/resource.js";
 import { link } from "../lib/router.js";
@@ -40,7 +41,7 @@ const STATES = {
  */
 function verify(target, id) {
   const starting = send("POST", path`/backup-targets/${target}/verify`, { id });
-  void report(starting, `Verifying ${id ? "the backup" : "all backups"}.`);
+  return report(starting, `Verifying ${id ? "the backup" : "all backups"}.`);
 }
 
 /**
@@ -82,7 +83,7 @@ function actions(target, backup) {
 function backupTable(target, backups) {
   const name = (/** @type {Api.Backup} */ { disk, snapshot, id, problem }) => html`
     ${twoLines(html`${disk}<span class="muted">${snapshot && `@${snapshot}`}</span>`, id)}
-    ${problem && html`<div class="bad toned small">${capitalise(problem)}</div>`}
+    ${problem && html`<div class="bad toned small">${withCommands(sentence(problem))}</div>`}
   `;
   const kind = (/** @type {Api.Backup} */ { state, base }) =>
     state === "complete" && (base ? "Incremental" : "Full");

@@ -15,6 +15,7 @@ import { useFilter } from "../lib/filter.js";
 import { bytes, printable } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { BUFFERED_BYTES_MAX, canStreamToFile } from "../lib/images.js";
+import { isWritable } from "../lib/labels.js";
 import { folders, objectPath, prepareObjectDownload } from "../lib/objects.js";
 import { link } from "../lib/router.js";
 
@@ -55,7 +56,8 @@ async function download(bucket, object) {
  * @param {Api.BucketDetails} bucket
  * @param {Api.ObjectSummary} object
  */
-function actions({ name, versioning, read_only: isReadOnly }, object) {
+function actions(bucket, object) {
+  const { name, versioning } = bucket;
   const outcome =
     versioning === "enabled" ? "Its versions stay, for S3 clients." : "This cannot be undone.";
   const ask = () =>
@@ -72,7 +74,7 @@ function actions({ name, versioning, read_only: isReadOnly }, object) {
     <${Button} kind="small" icon="drain" label="Download ${object.key}"
       onClick=${() => download(name, object)} />
     ${
-      !isReadOnly &&
+      isWritable(bucket) &&
       html`<${Button} kind="small danger" icon="trash" label="Delete ${object.key}"
         onClick=${ask} />`
     }
@@ -127,7 +129,7 @@ export function Objects({ bucket, prefix }) {
     ...items.map((object) => ({ key: object.key, object })),
   ];
   const upload =
-    !bucket.read_only &&
+    isWritable(bucket) &&
     html`<${Button} kind="primary" icon="upload"
       onClick=${() => openDialog(UploadObjects, { bucket: bucket.name, prefix })}>Upload<//>`;
   const empty = start.applied

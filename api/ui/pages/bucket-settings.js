@@ -5,7 +5,6 @@ import { Copyable } from "../components/copy.js";
 import { FormDialog, confirmAction, openDialog } from "../components/dialog.js";
 import { Select } from "../components/fields.js";
 import { Ago, Button, Card, Facts, Notice } from "../components/layout.js";
-import { withCommands } from "../components/prose.js";
 import { Loaded } from "../components/states.js";
 import { table } from "../components/table.js";
 import { EditPolicy } from "../dialogs/bucket-policy.js";
@@ -13,8 +12,9 @@ import { EditLifecycleRule, RemoveLifecycleRule } from "../dialogs/lifecycle.js"
 import * as notification from "../dialogs/notification.js";
 import { path } from "../lib/api.js";
 import { conditions, deletions, eventLabel } from "../lib/bucket-rules.js";
-import { capitalise, count, plural, printable, shellQuote } from "../lib/format.js";
+import { capitalise, count, plural, printable, sentence, shellQuote } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { isWritable } from "../lib/labels.js";
 import { POLL_MS, SLOW_POLL_MS, useResource } from "../lib/resource.js";
 import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
@@ -25,7 +25,7 @@ import { may } from "../lib/session.js";
 
 /** @param {Api.BucketDetails} bucket */
 function mayEdit(bucket) {
-  return may("provision") && !bucket.read_only;
+  return may("provision") && isWritable(bucket);
 }
 
 /** @param {string[]} texts */
@@ -238,7 +238,7 @@ function useCards(bucket, intervalMs, cards) {
   const content = (/** @type {Api.BucketSettings} */ settings) => html`
     ${settings.warnings
       .filter((text) => !bucket.warnings.includes(text))
-      .map((text) => html`<${Notice} tone="warn">${withCommands(capitalise(text))}<//>`)}
+      .map((text) => html`<${Notice} tone="warn">${sentence(text)}<//>`)}
     ${cards.map((card) => html`<${card} bucket=${bucket} settings=${settings} />`)}
   `;
   const loaded = html`<${Loaded} resource=${resource}>${content}<//>`;

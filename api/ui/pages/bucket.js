@@ -3,13 +3,12 @@
 import { codingFigures } from "../components/coding.js";
 import { openDialog } from "../components/dialog.js";
 import { Badge, Button, Card, Meter, Notice, Page, Stat } from "../components/layout.js";
-import { withCommands } from "../components/prose.js";
 import { Empty, Loaded } from "../components/states.js";
 import { DeleteBucket, EditQuotas } from "../dialogs/bucket.js";
 import { hasCode, path } from "../lib/api.js";
-import { UNKNOWN, bytes, capitalise, count, plural } from "../lib/format.js";
+import { UNKNOWN, bytes, capitalise, count, plural, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
-import { HEALTH, copiesSummary, policyName, sourceFault } from "../lib/labels.js";
+import { HEALTH, copiesSummary, isWritable, policyName, sourceFault } from "../lib/labels.js";
 import { useResource } from "../lib/resource.js";
 import { link, route } from "../lib/router.js";
 import { may } from "../lib/session.js";
@@ -56,9 +55,9 @@ export function Bucket({ item: name }) {
   const tone = condition?.health === "critical" ? "bad" : "warn";
   return html`<${Page} title=${name} parent=${PARENT} summary=${bucket.description} badges=${badges}
     actions=${actions(bucket)}>
-    ${condition && notice([tone, capitalise(condition.message)])}
+    ${condition && notice([tone, sentence(condition.message)])}
     ${bucket.faulty_sources.map(sourceFault).map(notice)}
-    ${bucket.warnings.map((text) => notice(["warn", capitalise(text)]))}
+    ${bucket.warnings.map((text) => notice(["warn", sentence(text)]))}
     ${bucket.object_lock && html`<${Notice} tone="info">${lockText(bucket.object_lock)}<//>`}
     ${bucket.mirror && mirrorNotice(bucket.mirror)}
     <${Loaded} resource=${resource}>${figures}<//>
@@ -98,7 +97,7 @@ function lockText({ default_mode: mode, default_days: days, default_years: years
 
 /** @param {string[]} problem */
 function notice([tone, text]) {
-  return html`<${Notice} tone=${tone}>${withCommands(text)}<//>`;
+  return html`<${Notice} tone=${tone}>${text}<//>`;
 }
 
 /** @param {Api.BucketDetails} bucket */
@@ -111,8 +110,9 @@ function actions(bucket) {
     <a class="button" href=${disk}>Its disk</a>
     ${
       may("provision") &&
+      !bucket.mirror?.standby &&
       html`${
-        !bucket.read_only &&
+        isWritable(bucket) &&
         html`<${Button} icon="edit" disabled=${!bucket.versioning}
           onClick=${() => openDialog(EditQuotas, { bucket })}>Quotas<//>`
       }

@@ -8,7 +8,7 @@ import { Empty, Loaded } from "../components/states.js";
 import { table } from "../components/table.js";
 import { report } from "../components/toasts.js";
 import { path, send } from "../lib/api.js";
-import { bytes, capitalise, count, printable } from "../lib/format.js";
+import { bytes, count, printable, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { SPACE_POLL_MS, useResource } from "../lib/resource.js";
 import { link } from "../lib/router.js";
@@ -127,7 +127,7 @@ function overview(status) {
       Accept the loss
     <//>`;
   const notice = (/** @type {Api.Alert} */ { message }) =>
-    html`<${Notice} tone="warn">${withCommands(capitalise(message))}<//>`;
+    html`<${Notice} tone="warn">${sentence(message)}<//>`;
   // A node that is silent or starting has not said what it knows, and a repair may yet fail.
   const whole =
     status.health === "ok"

@@ -11,7 +11,7 @@ import { RateCharts, useRates } from "../components/rates.js";
 import { savingsFigures } from "../components/savings.js";
 import { Empty, Loaded } from "../components/states.js";
 import { hasCode, path } from "../lib/api.js";
-import { bytes, capitalise, count, plural, rate, throughput } from "../lib/format.js";
+import { bytes, count, plural, rate, sentence, throughput } from "../lib/format.js";
 import { ailingDisks, nodeHealth } from "../lib/health.js";
 import { html } from "../lib/html.js";
 import { HEALTH } from "../lib/labels.js";
@@ -55,7 +55,7 @@ function health({ health: verdict, warnings }) {
   const { tone, label } = HEALTH[verdict];
   const lines = (/** @type {string[]} */ list) =>
     html`<ul class="findings small">
-      ${list.map((text) => html`<li>${withCommands(capitalise(text))}</li>`)}
+      ${list.map((text) => html`<li>${withCommands(sentence(text))}</li>`)}
     </ul>`;
   return html`<section class="card health ${tone}" aria-label="Health">
     <span class="emblem"><${Icon} name=${tone} /></span>

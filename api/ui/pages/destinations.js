@@ -1,6 +1,5 @@
 // The destinations: the webhooks that buckets may send their events to.
 
-import { useState } from "../vendor/preact-hooks.js";
 import { confirmAction, openDialog } from "../components/dialog.js";
 import { Ago, Button, Card, Page } from "../components/layout.js";
 import { Menu } from "../components/menu.js";
@@ -29,16 +28,9 @@ function addButton() {
 
 /** @param {{ name: string }} props */
 function TestButton({ name }) {
-  const [busy, setBusy] = useState(false);
-  const test = async () => {
-    if (busy) return;
-    setBusy(true);
-    await report(send("POST", path`/destinations/${name}/test`), `${name} accepted a test event.`);
-    setBusy(false);
-  };
-  return html`<${Button} kind="small" label="Test ${name}" aria-busy=${busy} onClick=${test}>
-    Test
-  <//>`;
+  const test = () =>
+    report(send("POST", path`/destinations/${name}/test`), `${name} accepted a test event.`);
+  return html`<${Button} kind="small" label="Test ${name}" onClick=${test}>Test<//>`;
 }
 
 /** @param {Api.Destination} destination */

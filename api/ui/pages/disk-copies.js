@@ -4,7 +4,7 @@ import { Card, Meter, Notice } from "../components/layout.js";
 import { Empty, Loaded } from "../components/states.js";
 import { Topology } from "../components/topology.js";
 import { path } from "../lib/api.js";
-import { bytes, capitalise } from "../lib/format.js";
+import { bytes, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { NODE_STATES } from "../lib/labels.js";
 import { useResource } from "../lib/resource.js";
@@ -34,7 +34,7 @@ function placement({ containers, nodes, warnings }, isClone) {
     </a>`;
   };
   return html`
-    ${warnings.map((text) => html`<${Notice} tone="warn">${capitalise(text)}<//>`)}
+    ${warnings.map((text) => html`<${Notice} tone="warn">${sentence(text)}<//>`)}
     ${
       nodes.length > 0
         ? html`<${Topology} nodes=${nodes} tile=${tile} compact />

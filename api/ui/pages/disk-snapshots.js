@@ -16,6 +16,7 @@ import { hasCode, path } from "../lib/api.js";
 import { useFilter } from "../lib/filter.js";
 import { bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { isWritable } from "../lib/labels.js";
 import { SPACE_POLL_MS, useResource } from "../lib/resource.js";
 import { link } from "../lib/router.js";
 import { may } from "../lib/session.js";
@@ -51,7 +52,7 @@ function actions(disk, snapshot, previous) {
       }
       ${changes}
       ${entry("lock", "Holds", EditHolds)}
-      ${!disk.read_only && entry("undo", "Revert to this", RevertDisk, "danger")}
+      ${isWritable(disk) && entry("undo", "Revert to this", RevertDisk, "danger")}
       ${entry("trash", "Delete", DeleteSnapshot, "danger")}
     <//>
   `;

@@ -2,9 +2,10 @@
 
 import { Disclosure } from "../components/fields.js";
 import { Card, Meter } from "../components/layout.js";
+import { withCommands } from "../components/prose.js";
 import { Empty, Loaded } from "../components/states.js";
 import { path } from "../lib/api.js";
-import { bytes, capitalise, duration, latency, plural, words } from "../lib/format.js";
+import { bytes, capitalise, duration, latency, plural, sentence, words } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { useResource } from "../lib/resource.js";
 
@@ -43,7 +44,7 @@ function findings({ verdict, causes, slowest, requests, window_seconds: window }
     <//>`;
   }
   return html`
-    <p>${capitalise(verdict)}</p>
+    <p>${withCommands(sentence(verdict))}</p>
     ${causes.slice(0, CAUSES_SHOWN).map(
       (cause) => html`<div class="stack tight">
         <div class="spread small">

@@ -20,13 +20,14 @@ import { CloneDisk } from "../dialogs/clone.js";
 import { DeleteDisk, EditAccess, EditDisk, RenameDisk, ResizeDisk } from "../dialogs/disk.js";
 import { TakeSnapshot } from "../dialogs/snapshot.js";
 import { hasCode, path } from "../lib/api.js";
-import { bytes, capitalise, count, plural } from "../lib/format.js";
+import { bytes, capitalise, count, plural, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import {
   PLACEMENTS,
   RESIDENCE_POLICIES,
   diskStatus,
   erasureSummary,
+  isWritable,
   policyName,
   qosSummary,
   serviceFacts,
@@ -92,18 +93,20 @@ export function Disk({ item: name }) {
     disk.rdm && html`<${Badge}>RDM<//>`,
     disk.read_only && html`<${Badge} icon="lock">Read-only<//>`,
   ];
+  // A bucket is deleted on its own page, and a standby with its mirror.
+  const isOwn = !isBucket && !disk.mirror?.standby;
   const actions = html`
     <${Button} icon="snapshot" onClick=${() => openDialog(TakeSnapshot, { disk })}>Snapshot<//>
     <${Button} icon="clone" onClick=${() => openDialog(CloneDisk, { disk })}>Clone<//>
     <${Button} icon="edit" onClick=${() => openDialog(EditDisk, { disk })}>Edit<//>
-    ${!isBucket && html`<${Button} onClick=${() => openDialog(RenameDisk, { disk })}>Rename<//>`}
+    ${isOwn && html`<${Button} onClick=${() => openDialog(RenameDisk, { disk })}>Rename<//>`}
     ${
-      !disk.read_only &&
+      isWritable(disk) &&
       !isBucket &&
       html`<${Button} icon="resize" onClick=${() => openDialog(ResizeDisk, { disk })}>Resize<//>`
     }
     ${
-      !isBucket &&
+      isOwn &&
       html`<${Button} icon="trash" kind="danger" onClick=${() => openDialog(DeleteDisk, { disk })}>
         Delete
       <//>`
@@ -151,7 +154,7 @@ function Overview({ disk }) {
   /** @type {Resource<Api.Savings>} */
   const savings = useResource(path`/disks/${disk.name}/savings`, SLOW_POLL_MS);
   return html`
-    ${problemsOf(disk).map(([tone, text]) => html`<${Notice} tone=${tone}>${capitalise(text)}<//>`)}
+    ${problemsOf(disk).map(([tone, text]) => html`<${Notice} tone=${tone}>${sentence(text)}<//>`)}
     ${disk.access_notice && accessNotice(disk, disk.access_notice)}
     ${disk.refused_clients.map((client) => refusedClient(disk, client))}
     ${figures(disk)}
@@ -182,7 +185,7 @@ function accessNotice(disk, { message, command }) {
   const label = disk.closed ? "Admit hosts" : "Restrict access";
   const action = may("provision") && html`<${Button} kind="small" onClick=${edit}>${label}<//>`;
   return html`<${Notice} tone=${disk.closed ? "info" : "warn"} action=${action}>
-    ${capitalise(message)}. On the command line: <code>${command}</code>
+    ${sentence(message)}. On the command line: <code>${command}</code>
   <//>`;
 }
 

@@ -4,7 +4,7 @@ import { Ago, Card, Notice, statusBadge } from "../components/layout.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { path } from "../lib/api.js";
-import { UNKNOWN, bytes, capitalise, plural } from "../lib/format.js";
+import { UNKNOWN, bytes, capitalise, plural, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { useResource } from "../lib/resource.js";
 import { link } from "../lib/router.js";
@@ -70,7 +70,7 @@ export function driveTable(drives, withNodes = false) {
 
 /** @param {Api.DriveInventory} inventory */
 function list({ drives, unreported }) {
-  const reason = unreported.length > 0 && `${capitalise(unreported[0].reason)}.`;
+  const reason = unreported.length > 0 && `${sentence(unreported[0].reason)}.`;
   if (drives.length === 0) {
     const title = reason ? "The node has not reported its drives" : "The node finds no drives";
     return html`<${Empty} icon="drive" title=${title}>${reason}<//>`;

@@ -13,6 +13,7 @@ import {
   statusBadge,
 } from "../components/layout.js";
 import { Menu } from "../components/menu.js";
+import { withCommands } from "../components/prose.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { report } from "../components/toasts.js";
@@ -23,11 +24,11 @@ import {
   UNKNOWN,
   absoluteTime,
   bytes,
-  capitalise,
   count,
   duration,
   plural,
   relativeTime,
+  sentence,
   words,
 } from "../lib/format.js";
 import { html } from "../lib/html.js";
@@ -131,7 +132,7 @@ function stateNotice({ state, suspect, reason, last_contact: contact }) {
   const text = suspect ?? (state !== "up" && reason);
   if (!text && !contact) return false;
   return html`<${Notice} tone=${state === "draining" && !contact ? "info" : "warn"}>
-    ${text && html`<div>${capitalise(text)}</div>`}
+    ${text && html`<div>${withCommands(sentence(text))}</div>`}
     ${
       contact &&
       html`<div>
