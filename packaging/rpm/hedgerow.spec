@@ -54,6 +54,7 @@ fi
 /usr/bin/hedgerow*
 /usr/lib/hedgerow
 /usr/lib/systemd/system/hedgerow*
+/usr/lib/systemd/system-generators/hedgerow-generator
 /usr/lib/sysusers.d/hedgerow.conf
 /usr/lib/tmpfiles.d/hedgerow.conf
 /usr/share/bash-completion/completions/hedgerow

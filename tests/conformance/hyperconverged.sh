@@ -22,9 +22,15 @@ mode = "off"
 END
     systemctl enable --quiet hedgerow hedgerow-wait-online
     # With Debian's own units of libvirt, open-iscsi, NFS and Docker, no start has to be dropped.
-    systemd-analyze verify --man=no multi-user.target hedgerow-{wait-online,shutdown}.service \
-        > /tmp/verify 2>&1 || true
-    same '' "$(grep -iE 'cycle|hedgerow' /tmp/verify || true)"
+    # That holds with a pool on a network mount too.
+    local options
+    for options in nofail nofail,_netdev; do
+        printf '%s\n' "/dev/vdz /var/lib/hedgerow/pool-1 xfs $options" \
+            '10.0.2.15:/files /mnt/files nfs nofail' > /tmp/fstab
+        SYSTEMD_FSTAB=/tmp/fstab systemd-analyze verify --man=no --generators multi-user.target \
+            hedgerow-{wait-online,shutdown}.service > /tmp/verify 2>&1 || true
+        same '' "$(grep -iE 'cycle|hedgerow' /tmp/verify || true)"
+    done
 
     # Each boot reads what the last shutdown wrote.
     cat > /etc/systemd/system/libvirt-guests.service <<'END'

@@ -4,6 +4,7 @@
 //! Invariant: each package of the workspace is built by its own cargo command. Built together, the
 //! simulator's feature `mutants` would be turned on in the node.
 
+mod generator;
 mod links;
 mod manual;
 pub(crate) mod proxmox;
@@ -232,6 +233,7 @@ fn stage_for_prefix(stage: &Path, prefix: &str, zsh_folder: &str) -> anyhow::Res
         let script = expected(hedgerow.args(["completions", shell]))?;
         write(&stage.join("share").join(path), script)?;
     }
+    generator::stage(stage)?;
     let (root, mut units) = (repository::root(), Vec::new());
     for file in repository::files(&root)? {
         let is_ours = file.starts_with("packaging/") || file.starts_with("integrations/volumes/");

@@ -90,6 +90,7 @@ impl Outside {
              test -z \"$(readelf -S bin/* | grep -e .symtab -e .debug_)\"
              grep -q ^ExecStart={unit_prefix}/bin/hedgerow lib/systemd/system/hedgerow.service
              grep -q ' {unit_prefix}/lib/hedgerow/' lib/systemd/system/hedgerow-smart.service
+             test -x lib/systemd/system-generators/hedgerow-generator
              test -s lib/hedgerow/collect-smart -a -s lib/systemd/system/hedgerow-smart.timer
              test -s share/zsh/*/_hedgerow -a -s share/fish/*/hedgerow.fish
              source share/bash-completion/completions/hedgerow
