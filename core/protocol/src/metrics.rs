@@ -345,6 +345,8 @@ pub enum IoStage {
     Holder,
     /// Sending a piece of a body from the gateway to a write quorum.
     Store,
+    /// Reading a copy that is corrupt, or retrying while no copy is intact.
+    Corruption,
 }
 
 impl IoStage {
@@ -369,6 +371,7 @@ impl IoStage {
             Self::Network => "network",
             Self::Holder => "holder",
             Self::Store => "store",
+            Self::Corruption => "corruption",
         }
     }
 }

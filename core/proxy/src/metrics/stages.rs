@@ -39,6 +39,13 @@ impl Stages {
         self.opened
     }
 
+    /// Moves an open wait to `stage`, with all its time.
+    pub(super) fn restage(&mut self, id: WaitId, stage: IoStage) {
+        if let Some((_, wait)) = self.open.iter_mut().find(|(open, _)| *open == id) {
+            wait.stage = stage;
+        }
+    }
+
     /// Ends a wait. `node` replaces the one that it was opened with.
     pub(super) fn close(&mut self, now_us: u64, id: WaitId, node: Option<NodeId>) {
         if let Some(wait) = self.take(now_us, id) {

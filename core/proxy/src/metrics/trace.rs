@@ -49,6 +49,14 @@ pub(crate) struct Wait<'a> {
 }
 
 impl Wait<'_> {
+    /// Corrects its stage.
+    pub(crate) fn restage(&self, stage: IoStage) {
+        let ids = std::iter::once(&self.ids.0).chain(&self.ids.1);
+        for (request, id) in self.requests.iter().zip(ids) {
+            locked(&request.stages).restage(*id, stage);
+        }
+    }
+
     /// Corrects whom it waited for, if `node` knows; that gets the time waited so far.
     pub(crate) fn blame(&mut self, node: impl FnOnce(Duration) -> Option<NodeId>) {
         if let Some(first) = self.requests.first() {

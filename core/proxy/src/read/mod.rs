@@ -209,7 +209,10 @@ impl MapReader {
                 let cause = format!("{place} has no usable copy");
                 return Err(IoError::Unavailable(cause));
             }
-            let _wait = trace.backoff();
+            let wait = trace.backoff();
+            if damaged.is_watching() {
+                self.fetcher.blame_corruption(&wait);
+            }
             self.lease.pause(&mut backoff, None).await;
         }
     }

@@ -145,7 +145,7 @@ impl Fetcher {
         units: Vec<u16>,
         trace: &Trace,
     ) -> Result<(Vec<UnitRecord>, Bytes), Fetched> {
-        let _wait = trace.wait(IoStage::Read, || Some(node));
+        let wait = trace.wait(IoStage::Read, || Some(node));
         let Some(address) = self.groups.directory().address_of(node) else {
             self.groups.refresh(self.env.now() + REFRESH_TIMEOUT).await;
             return Err(Fetched::Nothing);
@@ -165,7 +165,10 @@ impl Fetcher {
                 Ok((records, reply.payload))
             }
             Ok(HBlockReply::Refused(HBlockRefusal::Missing)) => Err(Fetched::Missing),
-            Ok(HBlockReply::Refused(HBlockRefusal::Damaged)) => Err(Fetched::Damaged),
+            Ok(HBlockReply::Refused(HBlockRefusal::Damaged)) => {
+                self.blame_corruption(&wait);
+                Err(Fetched::Damaged)
+            }
             Ok(_) | Err(_) => Err(Fetched::Nothing),
         }
     }

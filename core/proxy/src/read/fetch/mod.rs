@@ -26,8 +26,9 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, Env, Instant, Phase, StoreId, event};
 use hedgerow_net::{CallOptions, GroupClient, Message, Peer, Rpc, ServiceId};
 use hedgerow_protocol::{
-    Digest, GrainMask, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, MapTarget,
-    PlacementMember, SERVICE_HBLOCK, UNIT_BYTES_MAX, UnitEncoding, UnitRecord, decode, encode,
+    Digest, GrainMask, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, LEVEL_SAFE_DEFAULTS,
+    MapTarget, PlacementMember, SERVICE_HBLOCK, UNIT_BYTES_MAX, UnitEncoding, UnitRecord, decode,
+    encode,
 };
 
 use self::assemble::{Plain, Reply, assemble};
@@ -37,7 +38,7 @@ use super::suspects::{Lacking, suspects};
 use crate::cache::DiskCache;
 use crate::cipher::Keys;
 use crate::container::{Container, KnownExtent};
-use crate::metrics::Trace;
+use crate::metrics::{Trace, Wait};
 use crate::timeouts::REFRESH_TIMEOUT;
 use crate::transport::by_distance;
 use crate::unit::{UnitError, check, is_stored_plain};
@@ -72,6 +73,10 @@ impl DamageWatch {
     /// Notes that `blob` has no intact copy; true once that has lasted for [`DAMAGE_TIMEOUT`].
     pub(crate) fn is_lasting(&mut self, blob: BlobName, now: Instant) -> bool {
         now.since(*self.0.entry(blob).or_insert(now)) >= DAMAGE_TIMEOUT
+    }
+
+    pub(crate) fn is_watching(&self) -> bool {
+        !self.0.is_empty()
     }
 
     pub(crate) fn clear(&mut self) {
@@ -352,7 +357,7 @@ impl Fetcher {
         want: &Wanted,
         trace: &Trace,
     ) -> (StoreId, Fetched) {
-        let _wait = trace.wait(IoStage::Read, || Some(node));
+        let wait = trace.wait(IoStage::Read, || Some(node));
         let Some(address) = self.groups.directory().address_of(node) else {
             self.groups.refresh(self.env.now() + REFRESH_TIMEOUT).await;
             return (store, Fetched::Nothing);
@@ -361,8 +366,17 @@ impl Fetcher {
         let fetched = self.read_units(&peer, store, want).await;
         if matches!(fetched, Fetched::Units(_)) {
             self.record_latency(store, want.size(), self.env.now().since(began));
+        } else if matches!(fetched, Fetched::Damaged) {
+            self.blame_corruption(&wait);
         }
         (store, fetched)
+    }
+
+    /// Counts `wait` as [`IoStage::Corruption`], once every node can decode that stage.
+    pub(super) fn blame_corruption(&self, wait: &Wait<'_>) {
+        if self.groups.directory().view().state.feature_level >= LEVEL_SAFE_DEFAULTS {
+            wait.restage(IoStage::Corruption);
+        }
     }
 
     fn record_latency(&self, store: StoreId, size: Option<SizeClass>, latency: Duration) {
