@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, ContainerId, LayerId, MapEpoch, StoreId, VirtualDiskId};
+use hedgerow_env::{BlobName, ContainerId, MapEpoch, StoreId, VirtualDiskId};
 use hedgerow_net::GroupName;
 use hedgerow_protocol::{
     BlobHeader, NodeRecord, Pin, RecoveredGroup, RecoveryAnswer, RecoveryCall, ShardRange,
@@ -51,8 +51,6 @@ pub(super) struct Work<'a> {
     pub(super) unplaced: BTreeSet<ContainerId>,
     /// The disks whose write logs lack a blob. Only their next holder learns which ranges that has written.
     pub(super) with_gaps: BTreeSet<VirtualDiskId>,
-    /// The layers whose history may have lost something.
-    pub(super) histories: BTreeSet<LayerId>,
     stores: Arc<Stores>,
     /// See [`Backlog::placeholders`].
     placeholders: BTreeSet<StoreId>,
@@ -97,7 +95,6 @@ impl<'a> Work<'a> {
             with_logs: BTreeSet::new(),
             unplaced: BTreeSet::new(),
             with_gaps: BTreeSet::new(),
-            histories: BTreeSet::new(),
             stores: Arc::new(stores),
             placeholders: BTreeSet::new(),
             damaged: BTreeMap::new(),
@@ -147,7 +144,7 @@ impl<'a> Work<'a> {
                 &self.shards[self.shard_of(container)].draft,
             );
             let lose = draft.edit(move |it| pins::lose_references(it, index, container, broken));
-            self.histories.extend(lose.await?);
+            lose.await?;
         }
         for (at, containers) in containers.iter().enumerate() {
             self.fence(at, containers).await?;
@@ -325,7 +322,7 @@ impl<'a> Work<'a> {
             let (disk, index) = (Arc::clone(disk), self.next_index());
             let mark =
                 draft.edit(move |it| shard::mark_outdated(it, index, (container, &disk), &proven));
-            self.histories.extend(mark.await?);
+            mark.await?;
         }
         let disk = disk.filter(|disk| !disk.is_reverting);
         let (index, stores) = (self.next_index(), Arc::clone(&self.stores));
@@ -339,7 +336,6 @@ impl<'a> Work<'a> {
         });
         let settled = settle.await?;
         (self.unsure).extend(settled.may_lack_staged_writes.then_some(container.disk));
-        self.histories.extend(settled.histories);
         self.note_broken(settled.broken_pins);
         Ok(())
     }
@@ -358,9 +354,8 @@ impl<'a> Work<'a> {
             proven.extend(headers.iter().flat_map(ProvenWrite::duplicates_of));
             let (disk, found, index) = (Arc::clone(disk), Arc::clone(found), self.next_index());
             let replay = draft.edit(move |it| shard::replay(it, index, (&disk, &found), &headers));
-            let done = replay.await?;
-            self.shards[at].group.replayed_blobs += done.taken;
-            self.histories.extend(done.marked);
+            let taken = replay.await?;
+            self.shards[at].group.replayed_blobs += taken;
         }
         Ok(proven)
     }

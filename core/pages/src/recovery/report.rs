@@ -50,11 +50,10 @@ pub(super) async fn write(
         lost.truncate(room.min(DISK_RANGES_MAX));
         room -= lost.len();
         changed.extend(is_possibly_stale.then(|| record.clone()));
-        let has_lost_history = work.histories.contains(&disk.chain[0].layer);
-        // What a clone has overwritten of its parent's lost ranges is still lost in its snapshots.
-        let mut may_inherit_loss = false;
-        for chain in &disk.inherited {
-            may_inherit_loss |= !lost_ranges(work, disk, chain).await?.is_empty();
+        let mut has_damaged_snapshots = lost_bytes > 0 && !disk.snapshots.is_empty();
+        for chain in &disk.snapshots {
+            has_damaged_snapshots =
+                has_damaged_snapshots || !lost_ranges(work, disk, chain).await?.is_empty();
         }
         disks.push(RecoveredDisk {
             name: record.label(),
@@ -62,8 +61,7 @@ pub(super) async fn write(
             is_possibly_stale,
             lost_bytes,
             lost,
-            has_damaged_snapshots: disk.has_snapshots
-                && (lost_bytes > 0 || has_lost_history || may_inherit_loss),
+            has_damaged_snapshots,
         });
     }
     (work
@@ -119,7 +117,7 @@ fn is_possibly_stale(work: &Work<'_>, disk: &KeptDisk) -> bool {
     let has_stale_shard = stale.any(|shard| {
         let mut indices = (0..).take_while(|index| u64::from(*index) < count);
         count > CONTAINERS_TRIED
-            || disk.has_snapshots
+            || !disk.snapshots.is_empty()
             || indices.any(|index| shard.range.contains(record.family, ContainerIndex(index)))
     });
     let is_blank = disk.is_unused && disk.chain.len() == 1;

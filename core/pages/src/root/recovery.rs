@@ -69,9 +69,8 @@ pub(crate) struct KeptDisk {
     pub(crate) rules: DiskRules,
     pub(crate) chain: Vec<LayerView>,
     pub(crate) kind: &'static str,
-    pub(crate) has_snapshots: bool,
-    /// What its snapshots inherit.
-    pub(crate) inherited: Vec<Vec<LayerView>>,
+    /// The chain of each of its snapshots.
+    pub(crate) snapshots: Vec<Vec<LayerView>>,
     /// Nothing has ever had it attached.
     pub(crate) is_unused: bool,
     /// It is encrypted, and the root has missed its keys.
@@ -304,8 +303,7 @@ fn reconcile_disks(
                 (_, true) => "share",
                 _ => "disk",
             },
-            has_snapshots: snapshots::count(state, disk)? > 0,
-            inherited: snapshots::inherited_chains(state, &record)?,
+            snapshots: snapshots::chains(state, &record)?,
             is_unused,
             lacks_keys: ring.is_some_and(|it| it.keys.is_none() && it.cipher != Encryption::None),
             rules: DiskRules {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, ContainerId, Knob, LayerId, StoreId};
+use hedgerow_env::{BlobName, ContainerId, Knob, StoreId};
 use hedgerow_protocol::{
     GRAIN_BLOCKS, GrainMask, GrainSet, MARKED_BLOBS_MAX, MapTarget, MarkCorrupt, MarkLost,
     ShardOutcome,
@@ -83,12 +83,7 @@ pub(super) fn mark_lost(apply: &mut Apply<'_>, command: &MarkLost) -> Result<Sha
         };
         Ok(is_lost.then_some(Missing::All))
     };
-    let next = step(
-        apply,
-        (command.container, &command.from),
-        &judge,
-        &mut BTreeSet::new(),
-    )?;
+    let next = step(apply, (command.container, &command.from), &judge)?;
     Ok(ShardOutcome::MarkedLost(next))
 }
 
@@ -123,7 +118,7 @@ pub(super) fn mark_corrupt(
         Ok(corrupt.get(&name).map(missing))
     };
     let from = (command.container, &command.from[..]);
-    let next = step(apply, from, &judge, &mut BTreeSet::new())?;
+    let next = step(apply, from, &judge)?;
     Ok(ShardOutcome::MarkedLost(next))
 }
 
@@ -140,13 +135,11 @@ fn prefix(table: u8, container: ContainerId) -> Vec<u8> {
     put.u32(container.index.0).done()
 }
 
-/// Marks what is missing in one page of the rows at the index of `container`. Returns the next cursor,
-/// and adds the layers in whose history it has marked something to `histories`.
+/// Marks what is missing in one page of the rows at the index of `container`. Returns the next cursor.
 pub(super) fn step(
     apply: &mut Apply<'_>,
     (container, from): (ContainerId, &[u8]),
     judge: Judge<'_>,
-    histories: &mut BTreeSet<LayerId>,
 ) -> Result<Option<Vec<u8>>, StateError> {
     let history = prefix(keys::HISTORY, container);
     let table = match from.starts_with(&history) {
@@ -173,7 +166,6 @@ pub(super) fn step(
             let entry = if is_lost { lose(apply, part)? } else { part };
             put(apply, at, entry, overwriter)?;
         }
-        histories.extend(overwriter.map(|_| at.layer));
         let disk = owner.container().disk.home();
         apply.note_change(ContainerId { disk, ..container })?;
     }

@@ -104,19 +104,15 @@ pub(super) fn count(view: &dyn View, disk: VirtualDiskId) -> Result<u64, StateEr
     Ok(rows::Summary::read(view, disk)?.ancestry.snapshots)
 }
 
-/// The different chains of ancestors that the snapshots of a disk read. Those from before it was
-/// flattened still have theirs.
-pub(super) fn inherited_chains(
+/// The chain of each snapshot of a disk.
+pub(super) fn chains(
     view: &dyn View,
     record: &DiskRecord,
 ) -> Result<Vec<Vec<hedgerow_protocol::LayerView>>, StateError> {
     let mut chains = Vec::new();
     for (key, _) in tables::rows(view, &keys::of_disk(keys::SNAPSHOT, record.disk))? {
         let watermark = Some(keys::snapshot_in(&key)?.watermark);
-        let ancestors = clones::chain(view, record, watermark)?.split_off(1);
-        if !ancestors.is_empty() && !chains.contains(&ancestors) {
-            chains.push(ancestors);
-        }
+        chains.push(clones::chain(view, record, watermark)?);
     }
     Ok(chains)
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{ContainerId, LayerId, NodeId, PlacementEpoch, StoreId};
+use hedgerow_env::{ContainerId, NodeId, PlacementEpoch, StoreId};
 use hedgerow_protocol::{GrainSet, MemberState, Pin};
 
 use super::{Copies, DiskRules, Found, edit};
@@ -36,8 +36,6 @@ pub(crate) struct Settled {
     pub(crate) may_lack_staged_writes: bool,
     /// The pins on blobs that lack grains. Their references are in any shard.
     pub(crate) broken_pins: Vec<(Pin, Missing)>,
-    /// The layers whose history has lost something.
-    pub(crate) histories: BTreeSet<LayerId>,
 }
 
 /// A member that holds none of the blobs of `row`.
@@ -163,7 +161,7 @@ pub(crate) fn settle(
             }
         }
         if !missing.is_empty() {
-            mark_all(apply, container, &missing, &mut settled.histories)?;
+            mark_all(apply, container, &missing)?;
         }
         Ok(settled)
     })
@@ -174,12 +172,11 @@ pub(super) fn mark_all(
     apply: &mut Apply<'_>,
     container: ContainerId,
     missing: &BTreeMap<Owner, Missing>,
-    histories: &mut BTreeSet<LayerId>,
 ) -> Result<(), StateError> {
     let judge = |_: &dyn View, owner| Ok(missing.get(&owner).cloned());
     let mut cursor = Some(Vec::new());
     while let Some(from) = cursor {
-        cursor = loss::step(apply, (container, &from), &judge, histories)?;
+        cursor = loss::step(apply, (container, &from), &judge)?;
     }
     Ok(())
 }

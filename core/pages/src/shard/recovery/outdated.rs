@@ -7,7 +7,6 @@
 //! same write or of a later one.
 //! Does not: read write logs, which only a proxy can decrypt.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use hedgerow_env::mutants::{Mutant, active};
@@ -78,14 +77,13 @@ pub(crate) struct FinishedRevert {
     pub(crate) generation: Generation,
 }
 
-/// Marks the `proven` writes of the home `container`, and the reverts and the flattening that it has missed. Returns the
-/// layers in which it has marked something.
+/// Marks the `proven` writes of the home `container`, and the reverts and the flattening that it has missed.
 pub(crate) fn mark_outdated(
     state: &mut dyn Update,
     index: u64,
     (container, disk): (ContainerId, &DiskRules),
     proven: &[ProvenWrite],
-) -> Result<BTreeSet<LayerId>, StateError> {
+) -> Result<(), StateError> {
     let place = |layer| Overwrite {
         disk,
         container,
@@ -96,36 +94,31 @@ pub(crate) fn mark_outdated(
     let is_due = |it: &&ProvenWrite| {
         it.version.writer >= disk.inherited_below && !active(Mutant::OutdatedRangeServed)
     };
-    let mut layers = BTreeSet::new();
     for write in proven.iter().filter(is_due) {
         edit(state, index, |apply| {
             retention::record(apply, container.disk, disk.retention)?;
             for entry in lost(container, write.blocks.clone(), write.version) {
                 let done = place(write.layer).range_of(apply, write.blob, &entry)?;
-                layers.extend((!done.taken.is_empty()).then_some(write.layer));
                 release(apply, &done.released)?;
             }
             Ok(())
         })?;
     }
     for revert in disk.reverts.iter().filter(|_| !disk.is_reverting) {
-        let is_marked = edit(state, index, |apply| {
+        edit(state, index, |apply| {
             Ok(mark_revert(apply, &place(disk.layer()), revert)?)
         })?;
-        layers.extend(is_marked.then_some(disk.layer()));
     }
     if !disk.flattened.is_empty() && disk.record.is_kept() && !disk.is_reverting {
-        let is_marked = edit(state, index, |apply| {
+        edit(state, index, |apply| {
             Ok(mark_flattening(apply, &place(disk.layer()))?)
         })?;
-        layers.extend(is_marked.then_some(disk.layer()));
     }
-    Ok(layers)
+    Ok(())
 }
 
-/// Flattening leaves no gap over an ancestor's data, so a gap there has lost its copy. Returns whether it has
-/// marked something.
-fn mark_flattening(apply: &mut Apply<'_>, place: &Overwrite<'_>) -> Result<bool, StateError> {
+/// Flattening leaves no gap over an ancestor's data, so a gap there has lost its copy.
+fn mark_flattening(apply: &mut Apply<'_>, place: &Overwrite<'_>) -> Result<(), StateError> {
     let (container, disk) = (place.container, place.disk);
     let own = LayerView {
         disk: container.disk,
@@ -153,15 +146,14 @@ fn mark_flattening(apply: &mut Apply<'_>, place: &Overwrite<'_>) -> Result<bool,
         apply.set_container(container, Some(row));
         retention::record(apply, container.disk, disk.retention)?;
     }
-    Ok(is_marked)
+    Ok(())
 }
 
-/// Returns whether it has marked something.
 fn mark_revert(
     apply: &mut Apply<'_>,
     place: &Overwrite<'_>,
     revert: &FinishedRevert,
-) -> Result<bool, StateError> {
+) -> Result<(), StateError> {
     let (container, disk) = (place.container, place.disk);
     let fence = apply.container(container)?.and_then(|row| row.fence);
     let floor = apply.floor(container.disk)?;
@@ -170,7 +162,7 @@ fn mark_revert(
         || floor.is_some_and(|floor| floor.fence.generation > revert.generation)
         || active(Mutant::MissedRevertServed)
     {
-        return Ok(false);
+        return Ok(());
     }
     let version = Version {
         writer: revert.writer,
@@ -184,7 +176,7 @@ fn mark_revert(
             release(apply, &done.released)?;
         }
     }
-    Ok(!ranges.is_empty())
+    Ok(())
 }
 
 /// The ranges that `writers` have changed, in no order.

@@ -3,9 +3,9 @@
 //! Invariants: a reference keeps its data only where a pin covers it; every pin is asked about again,
 //! so the usual sweep removes those whose references are gone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use hedgerow_env::{ContainerId, LayerId};
+use hedgerow_env::ContainerId;
 use hedgerow_protocol::{GrainSet, Pin, PinBlobs};
 
 use super::edit;
@@ -83,14 +83,13 @@ pub(crate) fn unconfirm(
     Ok(())
 }
 
-/// Marks as lost what the writes of `container` refer to through `broken`. Returns the layers whose
-/// history has lost something.
+/// Marks as lost what the writes of `container` refer to through `broken`.
 pub(crate) fn lose_references(
     state: &mut dyn Update,
     index: u64,
     container: ContainerId,
     broken: Vec<(Pin, Missing)>,
-) -> Result<BTreeSet<LayerId>, StateError> {
+) -> Result<(), StateError> {
     let mut missing = BTreeMap::new();
     for (pin, lacks) in broken {
         let both = match (missing.remove(&Owner::Pin(pin)), lacks) {
@@ -104,8 +103,6 @@ pub(crate) fn lose_references(
         missing.insert(Owner::Pin(pin), both);
     }
     edit(state, index, |apply| {
-        let mut histories = BTreeSet::new();
-        mark_all(apply, container, &missing, &mut histories)?;
-        Ok(histories)
+        Ok(mark_all(apply, container, &missing)?)
     })
 }

@@ -5,10 +5,9 @@
 //! Does not: know of zeroings and references, which have no blob.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, ContainerId, LayerId, PlacementEpoch, Sequence};
+use hedgerow_env::{BlobName, ContainerId, PlacementEpoch, Sequence};
 use hedgerow_protocol::{BlobHeader, GrainMask, MapTarget, MovedRange, NameState, Version};
 
 use super::overwrite::Overwrite;
@@ -75,23 +74,15 @@ pub(super) fn unmapped<'a>(
     Ok(names)
 }
 
-/// What [`replay`] has done.
-#[derive(Debug, Default)]
-pub(crate) struct Replayed {
-    /// The blobs that the map has taken.
-    pub(crate) taken: u64,
-    /// The layers in which it has marked something as lost.
-    pub(crate) marked: BTreeSet<LayerId>,
-}
-
-/// Replays `headers`, which are in the order of their [`super::Backlog`].
+/// Replays `headers`, which are in the order of their [`super::Backlog`]. Returns how many blobs
+/// the map has taken.
 pub(crate) fn replay(
     state: &mut dyn Update,
     index: u64,
     (disk, found): (&DiskRules, &Found),
     headers: &[BlobHeader],
-) -> Result<Replayed, StateError> {
-    let mut done = Replayed::default();
+) -> Result<u64, StateError> {
+    let mut taken = 0;
     let is_skipped = |it: &BlobHeader| it.is_trimmed() && active(Mutant::TrimmedBlobsNotReplayed);
     for header in headers.iter().filter(|it| !is_skipped(it)) {
         edit(state, index, |apply| {
@@ -102,15 +93,13 @@ pub(crate) fn replay(
                 disk,
                 found,
                 taken: Vec::new(),
-                has_marked: false,
             };
             replay.blob()?;
-            (done.marked).extend(replay.has_marked.then_some(header.layer));
-            done.taken += u64::from(!replay.taken.is_empty());
+            taken += u64::from(!replay.taken.is_empty());
             Ok(())
         })?;
     }
-    Ok(done)
+    Ok(taken)
 }
 
 /// Releases the blocks of `entries`, which have left the map and the history.
@@ -140,8 +129,6 @@ struct Replay<'a, 'b> {
     disk: &'a DiskRules,
     found: &'a Found,
     taken: Vec<Span>,
-    /// Whether it has marked something as lost.
-    has_marked: bool,
 }
 
 impl Replay<'_, '_> {
@@ -202,7 +189,6 @@ impl Replay<'_, '_> {
             own: Some(name),
         };
         let done = place.range_of(self.apply, name, new)?;
-        self.has_marked |= done.taken.iter().any(|it| it.target.is_lost());
         self.taken.extend(done.taken.iter().filter_map(Entry::span));
         release(self.apply, &done.released)
     }

@@ -660,7 +660,7 @@ fn a_recovery_gives_a_reference_the_copy_that_its_recall_has_made() {
     let holders = found.copies.entry(copy.name).or_default();
     holders.push((StoreId(1), Default::default()));
     let taken = replay(&mut shard.state, 1000, (&disk, &found), &[copy]);
-    assert_eq!(taken.map(|it| it.taken), Ok(1));
+    assert_eq!(taken, Ok(1));
     shard.drive();
     assert!(
         !shard.is_live(blob(1, 1)),
