@@ -130,7 +130,8 @@ fn check_cursor(container: ContainerId, from: &[u8]) -> Result<(), Stop> {
     }
 }
 
-fn prefix(table: u8, container: ContainerId) -> Vec<u8> {
+/// What the keys of `table` at the index of `container` begin with.
+pub(super) fn prefix(table: u8, container: ContainerId) -> Vec<u8> {
     let put = Put::new(table).u64(container.family.0);
     put.u32(container.index.0).done()
 }

@@ -36,6 +36,7 @@ pub mod history;
 pub mod inspect;
 mod keys;
 pub(crate) mod loss;
+mod lost_blocks;
 mod machine;
 mod map;
 mod marks;

@@ -1,24 +1,23 @@
 //! Reads a shard's containers for the reconciler, and makes its steps into PLACE commands.
 //!
-//! Invariant: one step reads a bounded number of rows, plus the blobs of one container.
+//! Invariant: one step reads a bounded number of rows, plus the blobs and history of one container.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::{ContainerId, GroupId, Knob, PlacementEpoch};
 use hedgerow_protocol::{LEVEL_HEALING, LOG_INDEX, Layout, ShardCommand};
 
-use super::counters::Counter;
 use super::rows::{BlobRow, ContainerRow, FeedRow, PlacementRow};
 use super::split::Stage;
 use super::tables::{self, standing_fence};
 use super::work::{Cursor, page};
-use super::{ShardMachine, keys, query, split};
+use super::{ShardMachine, keys, lost_blocks, query, split};
 use crate::reconcile::{Census, Container, Member, OpenLog, Step, Walk};
 use crate::{StateError, View};
 
 /// Containers of one step.
 const STEP_CONTAINERS: usize = 1024;
-/// A step ends after the container in which it has read this many blobs.
+/// A step ends after the container in which it has read this many blobs and history rows.
 const STEP_BLOBS: u64 = 65_536;
 
 /// Gives `walk` the containers from `cursor` on, and moves the cursor; it is empty after the last.
@@ -59,7 +58,7 @@ pub(crate) fn step(
             walk.note_references(id.disk);
         }
         if is_own || counts_moved {
-            walk.note_lost(id.disk, Counter::Lost(id.disk).read(view, id)?);
+            walk.note_lost(id.disk, lost_blocks::count(view, (id, &row), &mut blobs)?);
         }
         let Some(placement) = row
             .placement

@@ -2,7 +2,7 @@
 //! only that a disk refers to some data of its domain, so this asks for the pins.
 //!
 //! Invariants: where the pins are not known in time, every disk that may share the data counts as
-//! its reader; while no shared data is unreadable, no shard is asked.
+//! its reader; a shard is asked only about unreadable data that may be shared, or marked as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,8 +11,8 @@ use futures_util::future::join_all;
 use hedgerow_env::{BlobName, GroupId, StoreId, VirtualDiskId};
 use hedgerow_protocol::{
     ClusterView, CorruptBlob, DamageAnswer, DamageQuery, DiskReplication, LEVEL_RECOVERY,
-    LEVEL_SAFE_DEFAULTS, Liveness, NAMES_MAX, ReplicationReport, ShardReply, ShardRequest,
-    UnrepairableBlobs,
+    LEVEL_SAFE_DEFAULTS, LOG_INDEX, Liveness, NAMES_MAX, ReplicationReport, ShardReply,
+    ShardRequest, UnrepairableBlobs,
 };
 
 use super::Surveyor;
@@ -57,14 +57,18 @@ impl Surveyor {
         conditions: &ConditionSurvey,
         report: &mut ReplicationReport,
     ) {
-        let mut lent = conditions.corrupt_blobs();
-        lent.retain(|blob| {
-            let owner = report.disk(blob.name.container.disk.home());
-            owner.lent_to().is_some() && view.state.feature_level >= LEVEL_SAFE_DEFAULTS
+        let mut unsure = conditions.corrupt_blobs();
+        unsure.retain(|blob| {
+            let container = blob.name.container;
+            let owner = report.disk(container.disk.home());
+            // Stores report a unit for a while after it was marked as lost.
+            let may_be_given_up = owner.lost_bytes() > 0 && container.index != LOG_INDEX;
+            (owner.lent_to().is_some() || may_be_given_up)
+                && view.state.feature_level >= LEVEL_SAFE_DEFAULTS
         });
         let mut readers = Readers::new();
-        if !lent.is_empty() {
-            let asking = Box::pin(self.find_readers(lent, &mut readers));
+        if !unsure.is_empty() {
+            let asking = Box::pin(self.find_readers(unsure, &mut readers));
             let _what_is_found_in_time_counts = self.env.timeout(PINS_TIMEOUT, asking).await;
         }
         let mut others = Vec::new();
