@@ -23,7 +23,7 @@ pub enum SuspendedKind {
     HostCertificate,
     /// A paired cluster.
     Peer,
-    /// A Swift account's key of temporary URLs.
+    /// A Swift account's or container's key of temporary URLs.
     TempUrlKey,
 }
 

@@ -212,16 +212,10 @@ fn warnings(work: &Work<'_>) -> Vec<String> {
         );
         warnings.push(
             "The recovery may undo revocations, so it suspends all tokens, access keys, hosts' \
-             certificates, peers, accounts' keys of temporary URLs, and credentials except the one \
+             certificates, peers, Swift's keys of temporary URLs, and credentials except the one \
              that applies it. Join tokens and invitations of peers end. Once the cluster runs, \
              `hedgerow recover suspended` lists them, and `hedgerow recover confirm KIND NAME` or \
              `hedgerow recover confirm --all` lets them in again."
-                .to_owned(),
-        );
-        warnings.push(
-            "Swift containers' keys of temporary URLs are suspended too, but not listed. Each \
-             works once it is set again. `hedgerow recover confirm --all` lets all of them in, so \
-             first remove again those that were removed recently."
                 .to_owned(),
         );
     }

@@ -7,6 +7,7 @@ mod containers;
 mod grants;
 mod handover;
 mod locks;
+mod suspension;
 
 use std::sync::Arc;
 

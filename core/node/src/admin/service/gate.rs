@@ -114,10 +114,10 @@ impl AdminService {
                 self.access.revoke_token(&name, id).await?;
                 AccessReply::Done
             }
-            AccessRequest::ListSuspended => {
-                AccessReply::Issued(self.access.list_suspended().await?)
+            AccessRequest::ListSuspended => AccessReply::Issued(self.list_suspended().await?),
+            AccessRequest::Confirm(named) => {
+                AccessReply::Issued(self.confirm_suspended(named).await?)
             }
-            AccessRequest::Confirm(named) => AccessReply::Issued(self.access.confirm(named).await?),
             AccessRequest::Audit(query) => {
                 AccessReply::Audit(self.access.read_audit(principal, query).await?)
             }

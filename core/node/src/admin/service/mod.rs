@@ -13,6 +13,7 @@ mod parts;
 mod peer_endpoint;
 mod scheduler;
 mod scope;
+mod suspension;
 mod transfers;
 
 use std::sync::Arc;
@@ -61,6 +62,7 @@ pub(crate) struct AdminService {
     access: Arc<Access>,
     peers: Arc<Peers>,
     holders: Arc<Holders>,
+    guards: Arc<BucketGuards>,
     surveyor: Arc<Surveyor>,
     nodes: Arc<Nodes>,
     tasks: Arc<Tasks>,
@@ -127,7 +129,7 @@ impl AdminService {
         Self {
             env, groups, cluster, lookup, secrets, pki, access, peers, holders, surveyor, nodes,
             tasks, disks, snapshots, kms, backups, buckets, tenancy, damage, health, mirrors,
-            trash, mirror_driver, audited_transfers: AuditedTransfers::default(),
+            guards, trash, mirror_driver, audited_transfers: AuditedTransfers::default(),
         }
     }
 
