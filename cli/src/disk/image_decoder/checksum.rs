@@ -12,6 +12,7 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use crc_fast::CrcAlgorithm;
 use sha2::Digest;
 
 use super::{BLOCK_BYTES, Decoder, progress_line};
@@ -21,6 +22,9 @@ pub(super) const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Algorithm {
+    Crc32,
+    Crc32c,
+    Crc64Nvme,
     Md5,
     Sha1,
     Sha256,
@@ -38,6 +42,9 @@ impl Checksum {
         let name = algorithm.trim().to_ascii_lowercase();
         // OpenSSL 3 writes SHA2-256, and RFC 3230 has SHA for SHA-1.
         let (algorithm, length) = match &*name.replace("sha2-", "sha").replace('-', "") {
+            "crc32" => (Algorithm::Crc32, 4),
+            "crc32c" => (Algorithm::Crc32c, 4),
+            "crc64nvme" => (Algorithm::Crc64Nvme, 8),
             "md5" => (Algorithm::Md5, 16),
             "sha" | "sha1" => (Algorithm::Sha1, 20),
             "sha256" => (Algorithm::Sha256, 32),
@@ -144,7 +151,11 @@ impl Decoder {
         range: Range<u64>,
         expected: &Checksum,
     ) -> io::Result<bool> {
+        let length = expected.1.len();
         let digest = match expected.0 {
+            Algorithm::Crc32 => self.crc((CrcAlgorithm::Crc32IsoHdlc, length), file, range),
+            Algorithm::Crc32c => self.crc((CrcAlgorithm::Crc32Iscsi, length), file, range),
+            Algorithm::Crc64Nvme => self.crc((CrcAlgorithm::Crc64Nvme, length), file, range),
             Algorithm::Md5 => self.digest::<md5::Md5>(file, range),
             Algorithm::Sha1 => self.digest::<sha1::Sha1>(file, range),
             Algorithm::Sha256 => self.digest::<sha2::Sha256>(file, range),
@@ -155,15 +166,40 @@ impl Decoder {
     }
 
     fn digest<D: Digest>(&self, file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
-        let (mut hasher, mut block) = (D::new(), vec![0; BLOCK_BYTES]);
+        let mut hasher = D::new();
+        self.verify_blocks(file, range, |block| hasher.update(block))?;
+        Ok(hasher.finalize().to_vec())
+    }
+
+    /// A CRC of `length` bytes, big-endian as S3 and Google Cloud Storage send it.
+    fn crc(
+        &self,
+        (algorithm, length): (CrcAlgorithm, usize),
+        file: &File,
+        range: Range<u64>,
+    ) -> io::Result<Vec<u8>> {
+        let mut crc = crc_fast::Digest::new(algorithm);
+        self.verify_blocks(file, range, |block| crc.update(block))?;
+        let value = crc_fast::Digest::finalize(&crc).to_be_bytes();
+        Ok(value[value.len() - length..].to_vec())
+    }
+
+    /// Passes the bytes `range` of `file` to `update`, and shows the progress.
+    fn verify_blocks(
+        &self,
+        file: &File,
+        range: Range<u64>,
+        mut update: impl FnMut(&[u8]),
+    ) -> io::Result<()> {
+        let mut block = vec![0; BLOCK_BYTES];
         let size_bytes = Some(range.end - range.start);
         for offset in range.clone().step_by(BLOCK_BYTES) {
             block.truncate(usize::try_from(range.end - offset).unwrap_or(BLOCK_BYTES));
             file.read_exact_at(&mut block, offset)?;
-            hasher.update(&block);
+            update(&block);
             self.show(progress_line("verifying", offset - range.start, size_bytes));
         }
-        Ok(hasher.finalize().to_vec())
+        Ok(())
     }
 
     /// Checks `file`, which is called `name`, against the manifests in its `directory` that list it.

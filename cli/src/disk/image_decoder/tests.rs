@@ -241,6 +241,10 @@ fn each_header_with_a_checksum_tells_a_changed_download() {
         format!("x-goog-hash: crc32c=AAAAAA==, md5={md5}"),
         format!("X-Checksum-Sha256: {SHA256}"),
         "x-amz-checksum-sha256: Om6weQ85rIfJTzhWst0sXREOaBFgImGpqSPTuyOtyLc=".into(),
+        "x-amz-checksum-crc32: rfPzYw==".into(),
+        "x-amz-checksum-crc32c: rth90Q==".into(),
+        "x-amz-checksum-crc64nvme: 7a5hQ478J4A=".into(),
+        "x-goog-hash: crc32c=rth90Q==".into(),
         "Digest: SHA=oXyaqmHoChv3HQ2FCvTluqmAC70=".into(),
         "Repr-Digest: sha-256=:Om6weQ85rIfJTzhWst0sXREOaBFgImGpqSPTuyOtyLc=:".into(),
     ] {
