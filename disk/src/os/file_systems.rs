@@ -33,13 +33,19 @@ pub(super) fn space(path: &Path) -> io::Result<Space> {
     }
     // SAFETY: the call succeeded and filled it; all-zero bytes would be valid too.
     let answer = unsafe { answer.assume_init() };
-    // Without an inode no file can be made. Btrfs counts none, and makes them as it needs them.
-    let has_inodes = answer.f_files == 0 || answer.f_favail > 0;
-    let free_blocks = if has_inodes { answer.f_bavail } else { 0 };
+    let free_blocks = usable_blocks(answer.f_bavail, answer.f_favail, answer.f_files);
     Ok(Space {
         total_bytes: answer.f_blocks.saturating_mul(answer.f_frsize),
         free_bytes: free_blocks.saturating_mul(answer.f_frsize),
     })
+}
+
+/// Without an inode no file can be made. Btrfs counts none, and makes them as it needs them.
+const fn usable_blocks(free_blocks: u64, free_inodes: u64, total_inodes: u64) -> u64 {
+    match total_inodes > 0 && free_inodes == 0 {
+        true => 0,
+        false => free_blocks,
+    }
 }
 
 /// Where the file system that holds `path` is mounted; `None` without a readable mount table.
@@ -114,6 +120,13 @@ fn unescape(mut field: &[u8]) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_system_without_free_inodes_is_full_unless_it_counts_none() {
+        assert_eq!(usable_blocks(500, 0, 100), 0);
+        assert_eq!(usable_blocks(500, 1, 100), 500);
+        assert_eq!(usable_blocks(500, 0, 0), 500);
+    }
 
     #[test]
     fn the_innermost_mount_holds_a_path() {
