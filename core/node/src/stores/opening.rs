@@ -312,3 +312,53 @@ pub(super) async fn telling<T>(env: &Env, directory: &str, opening: impl Future<
         event!(env, Warn, "node", "{directory}: not open after {seconds} s");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use hedgerow_disk::testing::World;
+    use hedgerow_env::{BlobName, Sequence};
+
+    use super::*;
+    use crate::config::flash::PoolFlash;
+    use crate::stores::Stores;
+
+    /// The dead bytes that a store still has a minute after three of four blobs were deleted.
+    async fn dead_bytes(env: Env, is_recovering: bool) -> u64 {
+        let (config, takeover) = (crate::tests::config(), Default::default());
+        let flash = [PoolFlash::default()];
+        let opening = Stores::open_with(&env, &config, &flash, takeover, is_recovering);
+        let (stores, _) = opening.await.unwrap();
+        let store = stores.all().pop().unwrap();
+        let name = |sequence| BlobName {
+            sequence: Sequence(sequence),
+            ..BlobName::default()
+        };
+        for sequence in 1..=128 {
+            let payload = Bytes::from(vec![7; 16 << 10]);
+            drop(
+                store
+                    .put_blob(name(sequence), "header".into(), payload)
+                    .unwrap(),
+            );
+            store.flush().await.unwrap();
+        }
+        for sequence in (1..=128).filter(|it| it % 4 != 0) {
+            drop(store.delete_blob(name(sequence)).unwrap());
+        }
+        store.flush().await.unwrap();
+        env.sleep(Duration::from_secs(60)).await;
+        store.usage().dead
+    }
+
+    #[test]
+    fn a_node_in_recovery_mode_cleans_no_segments() {
+        let [usual, recovering] = [false, true].map(|is_recovering| {
+            let world = World::new(1);
+            world.run(dead_bytes(world.env(), is_recovering))
+        });
+        let deleted = 96 * (16 << 10);
+        assert!(usual < deleted / 2, "{usual}");
+        assert!(recovering >= deleted, "{recovering}");
+    }
+}

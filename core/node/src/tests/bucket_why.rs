@@ -5,12 +5,13 @@ use std::time::Duration;
 use futures_util::future::join;
 use hedgerow_namespace::{Bucket, Staging};
 use hedgerow_protocol::{
-    Attributes, IoKind, IoStage, OBJECT_PIECE_BYTES, Precondition, RequestTrace,
+    Attributes, IoKind, IoStage, OBJECT_PIECE_BYTES, ObjectRange, Precondition, RequestTrace,
+    VersionChoice,
 };
 use serde_json::json;
 
 use super::bucket_management::{form, put};
-use super::cluster::{Cluster, Machine};
+use super::cluster::{A_WHILE, Cluster, Machine};
 
 /// Too short for an election.
 const STALL: Duration = Duration::from_millis(600);
@@ -108,4 +109,28 @@ async fn the_limits_that_the_holder_enforces_are_named() {
         finish(begin(&n2).await).await;
     }
     assert_eq!(cause(&n1).await, ["throttle", "n1", "done"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_download_that_fails_on_corrupt_data_is_not_blamed_on_the_holder() {
+    let (cluster, nodes) = Cluster::of_three_large().await;
+    let new = form(json!({ "name": "photos", "compression": false }));
+    nodes[0].admin().create_bucket(new, None).await.unwrap();
+    let mut upload = begin(&nodes[0]).await;
+    upload.2.write(&vec![0xa5; 64 << 10]).await.unwrap();
+    finish(upload).await;
+    cluster.env.sleep(A_WHILE).await;
+    for node in &nodes {
+        node.corrupt_block_of(0xa5).await;
+    }
+    let store = nodes[1].node.objects();
+    let trace = store.service().trace(IoKind::Read);
+    let bucket = store.traced(&trace).bucket("photos").await.unwrap();
+    let opened = bucket.get("key", VersionChoice::Current, ObjectRange::All);
+    if let Ok(mut download) = opened.await {
+        download.next().await.unwrap_err();
+    }
+    drop((bucket, trace));
+    let why = nodes[0].admin().why("photos").await.unwrap();
+    assert_eq!(why.stage.as_deref(), Some("corruption"), "{why:#?}");
 }

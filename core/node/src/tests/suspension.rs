@@ -8,11 +8,13 @@ use hedgerow_admin::{
 };
 use hedgerow_env::{SuspendedCertificates, WallTime};
 use hedgerow_iam::CredentialError;
+use hedgerow_namespace::grants::{ContainerSettings, TEMP_URL_KEYS};
 use hedgerow_protocol::{
-    AuthorityRecord, CredentialRecord, Extensions, HostCertificateRecord, JoinSecret, RecordTable,
-    RecoveryRun, RevocationList, Role, TAG_HOST_AUTHORITY,
+    AuthorityRecord, CredentialRecord, Extensions, HostCertificateRecord, JoinSecret, ObjectError,
+    RecordTable, RecoveryReport, RecoveryRun, RevocationList, Role, TAG_HOST_AUTHORITY,
 };
 
+use super::bucket_management::form;
 use super::cluster::{A_WHILE, Cluster, Machine};
 use super::peers::{add, invite, only_peer, set_dialer, start};
 use crate::{CertificateOrder, LocalAuthority, Signer, TrustedAuthority};
@@ -44,8 +46,12 @@ async fn key_refusal(machine: &Machine, id: &str) -> Option<CredentialError> {
     objects.key_holder(id).await.unwrap().err()
 }
 
-/// Recovers the cluster at `n1`, its only survivor. Also returns the report's warnings.
-async fn recover(cluster: &mut Cluster, n1: Machine, lost: &[&str]) -> (Machine, String) {
+/// Recovers the cluster at `n1`, its only survivor.
+pub(super) async fn recover(
+    cluster: &mut Cluster,
+    n1: Machine,
+    lost: &[&str],
+) -> (Machine, RecoveryReport) {
     let disk = cluster.kill(1, n1);
     cluster.recovery = true;
     let n1 = cluster.start(1, disk).await;
@@ -58,7 +64,7 @@ async fn recover(cluster: &mut Cluster, n1: Machine, lost: &[&str]) -> (Machine,
     let report = n1.admin().recover(&run, |_| {}).await.unwrap();
     let disk = cluster.kill(1, n1);
     cluster.recovery = false;
-    (cluster.start(1, disk).await, report.warnings.join(" "))
+    (cluster.start(1, disk).await, report)
 }
 
 /// The Swift account of the buckets without a tenant.
@@ -83,7 +89,8 @@ async fn a_stale_root_admits_no_earlier_token_or_key_until_it_is_confirmed() {
     cluster.env.sleep(A_WHILE).await;
     n2.admin().revoke_token("leaver").await.unwrap();
     drop((cluster.kill(2, n2), cluster.kill(3, n3)));
-    let (n1, warnings) = recover(&mut cluster, n1, &["n2", "n3"]).await;
+    let (n1, report) = recover(&mut cluster, n1, &["n2", "n3"]).await;
+    let warnings = report.warnings.join(" ");
     assert!(warnings.contains("hedgerow recover confirm --all"));
 
     let admin = n1.admin();
@@ -159,6 +166,39 @@ async fn a_stale_root_suspends_peers_and_the_keys_of_temporary_urls() {
     admin.confirm_suspended(None).await.unwrap();
     assert_eq!(of_containers().await.unwrap(), None);
     assert!(!account_at(&n1).await.record.is_suspended(KEY));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_keys_of_containers_are_listed_and_confirmed_by_name_or_all_at_once() {
+    const NAMES: [&str; 2] = ["signed:temp-url-key", "signed:temp-url-key-2"];
+    let (mut cluster, [n1, n2, n3]) = Cluster::of_three_large().await;
+    for name in ["plain", "signed"] {
+        let new = form(serde_json::json!({ "name": name }));
+        n1.admin().create_bucket(new, None).await.unwrap();
+    }
+    let bucket = n1.node.objects().bucket("signed").await.unwrap();
+    let setting = bucket.configure::<ObjectError>(|config| {
+        let mut settings = ContainerSettings::default();
+        (settings.metadata).extend(TEMP_URL_KEYS.map(|key| (key.to_owned(), "k".to_owned())));
+        settings.store(config);
+        Ok(())
+    });
+    setting.await.unwrap();
+    drop(bucket);
+    cluster.env.sleep(A_WHILE).await;
+    drop((cluster.kill(2, n2), cluster.kill(3, n3)));
+    let (n1, _) = recover(&mut cluster, n1, &["n2", "n3"]).await;
+    cluster.env.sleep(A_WHILE).await;
+
+    let admin = n1.admin();
+    assert_eq!(suspended(&admin).await, NAMES);
+    let first = Some((SuspendedKind::TempUrlKey, NAMES[0]));
+    assert_eq!(admin.confirm_suspended(first).await.unwrap().len(), 1);
+    assert_eq!(admin.confirm_suspended(first).await.unwrap(), []);
+    assert_eq!(suspended(&admin).await, [NAMES[1]]);
+    let rest = admin.confirm_suspended(None).await.unwrap();
+    assert_eq!(Vec::from_iter(rest.iter().map(|it| &*it.name)), [NAMES[1]]);
+    assert!(suspended(&admin).await.is_empty());
 }
 
 /// Knows that the certificates with odd serial numbers are revoked.
@@ -262,7 +302,8 @@ async fn a_complete_root_suspends_nothing() {
     cluster.seed_nodes = 1..=1;
     let n1 = cluster.add(1).await;
     let secret = token(&n1.admin(), "kept").await;
-    let (n1, warnings) = recover(&mut cluster, n1, &[]).await;
+    let (n1, report) = recover(&mut cluster, n1, &[]).await;
+    let warnings = report.warnings.join(" ");
     assert!(!warnings.contains("suspend"), "{warnings}");
     n1.admin().authenticate(&secret).await.unwrap();
 }

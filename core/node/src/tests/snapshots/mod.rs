@@ -6,6 +6,7 @@ mod contents;
 mod conversions;
 mod flattening;
 mod late_writes;
+mod losses;
 mod protection;
 mod provider;
 mod quota;

@@ -11,15 +11,15 @@ use super::*;
 use crate::tests::cluster::{A_WHILE, Cluster};
 
 /// The blocks of a unit.
-const UNIT: usize = 16;
-const UNIT_BYTES: u64 = UNIT as u64 * BLOCK;
+pub(super) const UNIT: usize = 16;
+pub(super) const UNIT_BYTES: u64 = UNIT as u64 * BLOCK;
 /// The fill of the corrupt unit.
 const BAD: u8 = 0xa5;
 /// Beyond the longest pause of a conversion or a flattening.
 const RETRY: Duration = Duration::from_secs(130);
 
 /// The disk `a` begins with one blob: the corrupt unit, and half a unit of ones.
-async fn damaged() -> (Cluster, [Machine; 3], Disk) {
+pub(super) async fn damaged() -> (Cluster, [Machine; 3], Disk) {
     let (cluster, machines) = Cluster::of_three().await;
     let admin = machines[0].admin();
     let spec =
