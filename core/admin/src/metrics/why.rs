@@ -216,7 +216,10 @@ fn explain(stage: IoStage, node: Option<&str>) -> (String, String) {
         IoStage::Commit => ("committing metadata", metadata()),
         IoStage::Lookup => ("looking up the block map", metadata()),
         IoStage::Read => ("reading data", check("drives, load and network")),
-        IoStage::Corruption => ("reading corrupt data", "`hedgerow disk damage` lists what no copy has intact, and the cluster repairs the rest".into()),
+        IoStage::Corruption => (
+            "reading corrupt data",
+            "see `hedgerow disk damage` for what the cluster cannot repair".into(),
+        ),
         IoStage::Client => ("waiting for the client to send or take data", format!("check the client, and the network between it and {gateway}")),
         IoStage::Memory => ("waiting for memory for transfers", format!("run fewer transfers at once through {gateway}, or give it more memory")),
         IoStage::Network => ("in transit between the bucket's holder and the gateway", format!("check the network of {gateway}, and the holder's if other gateways are slow too")),

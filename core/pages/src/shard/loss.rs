@@ -136,7 +136,8 @@ pub(super) fn prefix(table: u8, container: ContainerId) -> Vec<u8> {
     put.u32(container.index.0).done()
 }
 
-/// Marks what is missing in one page of the rows at the index of `container`. Returns the next cursor.
+/// Marks what is missing in one page of the rows at the index of `container`. Returns the next
+/// cursor.
 pub(super) fn step(
     apply: &mut Apply<'_>,
     (container, from): (ContainerId, &[u8]),

@@ -77,7 +77,8 @@ pub(crate) struct FinishedRevert {
     pub(crate) generation: Generation,
 }
 
-/// Marks the `proven` writes of the home `container`, and the reverts and the flattening that it has missed.
+/// Marks the `proven` writes of the home `container`, and the reverts and the flattening that it
+/// has missed.
 pub(crate) fn mark_outdated(
     state: &mut dyn Update,
     index: u64,
