@@ -228,6 +228,7 @@ async fn add(session: &Session, spec: AccessKeySpec) -> Result<(), AdminError> {
         say!("{}", render::json(&created));
         return Ok(());
     }
+    confirm::warn(&created.warnings);
     let key = &created.key;
     let announcement = printable(&text::announcement(verb, key));
     if let Some((issuer, arn)) = key.issuer.as_ref().zip(key.role_arn.as_ref()) {

@@ -4,6 +4,7 @@
 
 mod bucket;
 mod destinations;
+mod key_reach;
 mod keys;
 mod lock;
 mod objects;

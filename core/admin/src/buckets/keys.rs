@@ -192,11 +192,18 @@ pub struct CreatedAccessKey {
     /// The secret access key. It is shown once: the replay of a request with an idempotency key has
     /// null here. So has an imported key, and one with an issuer.
     pub secret: Option<String>,
+    /// The buckets in its limits that do not exist, or have another owner. Left out if none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl CreatedAccessKey {
-    const fn new(key: AccessKey, secret: Option<String>) -> Self {
-        Self { key, secret }
+    const fn new(key: AccessKey, secret: Option<String>, warnings: Vec<String>) -> Self {
+        Self {
+            key,
+            secret,
+            warnings,
+        }
     }
 
     /// What an idempotency key stores, and replays.
@@ -237,7 +244,7 @@ impl AdminClient {
     ) -> Result<CreatedAccessKey, AdminError> {
         let secret = new_access_secret(&self.env);
         let key = self.write_access_key(request_for(new, &secret)).await?;
-        Ok(CreatedAccessKey::new(key, Some(secret)))
+        Ok(CreatedAccessKey::new(key, Some(secret), Vec::new()))
     }
 
     /// Creates or imports an access key, with its limits. Repeating an identical import succeeds.
@@ -274,7 +281,8 @@ impl AdminClient {
             written => written?,
         };
         let secret = (spec.id.is_none() && spec.issuer.is_none()).then_some(secret);
-        Ok(CreatedAccessKey::new(key, secret))
+        let warnings = self.key_warnings(&key).await;
+        Ok(CreatedAccessKey::new(key, secret, warnings))
     }
 
     /// An older node objects to an imported secret's form, or to a field that it does not know.
