@@ -44,6 +44,7 @@ mod paths;
 mod peers;
 mod pools;
 mod proofs;
+mod reach;
 mod records;
 mod refusals;
 mod replicas;

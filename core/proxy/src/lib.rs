@@ -108,7 +108,9 @@ pub use stalls::Stalls;
 pub use timeouts::NO_SPACE_TIMEOUT;
 pub use unit::{UnitError, decode_unit, encode_units};
 pub use volumes::path_client::PathClient;
-pub use volumes::{ExclusionReader, Listed, MeteredRequest, Traffic, VolumeCatalog, Volumes};
+pub use volumes::{
+    ExclusionReader, Listed, MeteredRequest, NOBODY, Traffic, VolumeCatalog, Volumes,
+};
 pub use write::Borrower;
 
 #[expect(deprecated, reason = "former names stay exported")]

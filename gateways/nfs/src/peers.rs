@@ -7,7 +7,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use hedgerow_env::{Instant, VirtualDiskId};
+use hedgerow_env::{HostSecurity, Instant, VirtualDiskId};
+use hedgerow_namespace::files::Share;
 
 use crate::rpc::Peer;
 
@@ -33,10 +34,13 @@ impl Uses {
     }
 }
 
+/// What one connection has used, and how it is protected.
+type Connection = (Uses, HostSecurity);
+
 #[derive(Default)]
 pub(crate) struct Peers {
     /// By source address and connection number.
-    connections: Mutex<BTreeMap<(IpAddr, u64), Uses>>,
+    connections: Mutex<BTreeMap<(IpAddr, u64), Connection>>,
     /// Every address that has ever connected.
     seen: Mutex<BTreeSet<IpAddr>>,
 }
@@ -48,13 +52,36 @@ impl Peers {
         let has_room =
             all.range((address, 0)..=(address, u64::MAX)).count() < SOURCE_CONNECTIONS_MAX;
         if has_room {
-            all.insert((address, peer.connection), peer.uses.clone());
+            all.insert(
+                (address, peer.connection),
+                (peer.uses.clone(), peer.security.clone()),
+            );
         }
         let mut seen = locked(&self.seen);
         if seen.len() < SEEN_MAX {
             seen.insert(address);
         }
         has_room
+    }
+
+    /// Takes in how the connection of `peer` is protected, once its handshake has ended.
+    pub(crate) fn opened(&self, peer: &Peer) {
+        let key = (peer.address, peer.connection);
+        if let Some((_, security)) = locked(&self.connections).get_mut(&key) {
+            security.clone_from(&peer.security);
+        }
+    }
+
+    /// Whether the present exports of `share` refuse the client at `address`. Only its connections
+    /// that have used the share count, since it may also reach the share through another node.
+    pub(crate) fn is_refused(&self, share: &Share, address: IpAddr) -> bool {
+        let all = locked(&self.connections);
+        let own = all.range((address, 0)..=(address, u64::MAX));
+        let is_admitted = (own.map(|(_, connection)| connection))
+            .filter(|(uses, _)| locked(&uses.0).contains_key(&share.id))
+            .map(|(_, security)| share.export_over(address, security).is_some())
+            .max();
+        !is_admitted.unwrap_or_else(|| share.exports.iter().any(|it| it.covers(address)))
     }
 
     /// Whether `address` may have connected since the server started.
@@ -69,7 +96,7 @@ impl Peers {
 
     /// The client at `address` has unmounted `share`, or with `None` all shares.
     pub(crate) fn unmounted(&self, address: IpAddr, share: Option<VirtualDiskId>) {
-        for (_, uses) in locked(&self.connections).range((address, 0)..=(address, u64::MAX)) {
+        for (_, (uses, _)) in locked(&self.connections).range((address, 0)..=(address, u64::MAX)) {
             locked(&uses.0).retain(|used, _| share.is_some_and(|share| share != *used));
         }
     }
@@ -77,7 +104,7 @@ impl Peers {
     /// Each share with each address that uses it.
     pub(crate) fn users(&self, now: Instant) -> BTreeSet<(VirtualDiskId, IpAddr)> {
         let mut users = BTreeSet::new();
-        for ((address, _), uses) in &*locked(&self.connections) {
+        for ((address, _), (uses, _)) in &*locked(&self.connections) {
             let uses = locked(&uses.0);
             let recent = uses.iter().filter(|(_, at)| now < **at + USE_LIFETIME);
             users.extend(recent.map(|(share, _)| (*share, *address)));

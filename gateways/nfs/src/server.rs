@@ -2,6 +2,7 @@
 //!
 //! Does not: decide anything about a protocol.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -13,7 +14,7 @@ use hedgerow_env::{
     Account, BoxFuture, Env, Instant, Listener, NetworkError, Stream, StreamKind, TaskHandle,
     VirtualDiskId, event,
 };
-use hedgerow_namespace::files::ShareService;
+use hedgerow_namespace::files::{Share, ShareService};
 use tokio::sync::Semaphore;
 
 use crate::connection::Connection;
@@ -166,11 +167,17 @@ impl NfsServer {
     }
 
     /// Each share with the address of each client that is connected, has used it in the last 30 s
-    /// and has not unmounted it since, or that has a file of it open or locked.
+    /// and has not unmounted it since, or that has a file of it open or locked. A client is left
+    /// out once the exports of its share refuse it, if that share is among the `exported`.
     #[must_use]
-    pub fn clients(&self) -> Vec<(VirtualDiskId, String)> {
-        let mut users = self.service.dispatcher.peers.users(self.service.env.now());
+    pub fn clients(&self, exported: &[Arc<Share>]) -> Vec<(VirtualDiskId, String)> {
+        let peers = &self.service.dispatcher.peers;
+        let mut users = peers.users(self.service.env.now());
         users.extend(self.service.dispatcher.v4.users());
+        let shares = BTreeMap::from_iter(exported.iter().map(|share| (share.id, share)));
+        users.retain(|(id, address)| {
+            (shares.get(id)).is_none_or(|share| !peers.is_refused(share, *address))
+        });
         let named = |(share, address): (VirtualDiskId, IpAddr)| (share, address.to_string());
         users.into_iter().map(named).collect()
     }
@@ -259,6 +266,7 @@ impl Service {
             Either::Right(_) => return self.dispatcher.disconnected(&client),
         };
         client.security = opened.security;
+        self.dispatcher.peers.opened(&client);
         let refused_for_port = Arc::clone(&client.refused_for_port);
         let dispatcher = Arc::clone(&self.dispatcher);
         let connection = Connection::new(self.env.clone(), dispatcher, client, account);

@@ -94,7 +94,7 @@ impl Gateway for NfsGateway {
     }
 
     fn clients(&self) -> Vec<(VirtualDiskId, String)> {
-        self.server.clients()
+        self.server.clients(&self.shares.offered())
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {

@@ -10,7 +10,7 @@ use hedgerow_protocol::{AccessRules, DedicatedProxies, DiskChap, DiskEntry};
 use thiserror::Error;
 
 /// The volume drivers mask a volume to this name while no host has it, so no host may use the name.
-const NOBODY: &str = "iqn.2026-11.io.hedgerow:nobody";
+pub const NOBODY: &str = "iqn.2026-11.io.hedgerow:nobody";
 
 /// Why this node exports a disk to nobody.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]

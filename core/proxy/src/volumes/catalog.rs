@@ -209,7 +209,8 @@ impl VolumeCatalog {
     }
 
     /// As [`VolumeCatalog::admit`], for a session whose commands go to [`Listed::device`]. It is also
-    /// withdrawn when those have waited for 20 s while this node cannot reach the root.
+    /// withdrawn when those have waited for 20 s while this node cannot reach the root, and when
+    /// the disk's logins rule iSCSI out.
     ///
     /// # Errors
     /// As [`VolumeCatalog::admit`]; [`OpenError::Unavailable`] from then on, until the root answers.
@@ -230,6 +231,12 @@ impl VolumeCatalog {
         volume.takeover.opened_at_port();
         let wait = (Arc::clone(&volume.port_progress), ISCSI_WAIT_MAX);
         let withdrawn = self.withdrawn(Arc::clone(&volume), &guard, (client, None), wait);
+        // The gateway would take the disk for deleted, and keep the session and so the attachment.
+        let followed = Arc::clone(&volume);
+        let withdrawn = Box::pin(async move {
+            let closed = pin!(followed.closed_to_iscsi());
+            select(withdrawn, closed).await;
+        });
         let device = Arc::new(Device::new(volume, self.volumes.new_scope(), Some(guard)));
         Ok(BlockSession { device, withdrawn })
     }

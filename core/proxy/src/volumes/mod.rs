@@ -61,6 +61,7 @@ use volume::Volume;
 use crate::attachment::VirtualDisk;
 use crate::cipher::SecretKeys;
 use crate::proxy::Proxy;
+pub use access::NOBODY;
 pub use catalog::{Listed, VolumeCatalog};
 pub use exclusion::ExclusionReader;
 
@@ -215,7 +216,8 @@ impl Volumes {
     #[must_use]
     pub fn clients(&self) -> Vec<(VirtualDiskId, String)> {
         let mut all = Vec::new();
-        for volume in self.volumes() {
+        // An iSCSI session lingers on a disk that is no longer served, only to refuse its commands.
+        for volume in self.volumes().iter().filter(|it| it.unserved().is_none()) {
             all.extend(volume.clients().into_iter().map(|name| (volume.id(), name)));
         }
         all

@@ -390,6 +390,17 @@ impl Volume {
         }
     }
 
+    /// Resolves when the disk has a login for another protocol, and none for iSCSI.
+    pub(super) async fn closed_to_iscsi(&self) {
+        loop {
+            let changed = self.withdrawal.notified();
+            if self.rules().is_some_and(|rules| !rules.serves_iscsi()) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     /// The present attachment, unless it is lost.
     pub(super) fn attached(&self) -> Option<VirtualDisk> {
         self.with(|state| state.attached.clone())?.live()

@@ -97,7 +97,7 @@ async fn a_client_is_listed_until_it_unmounts_rests_or_disconnects() {
     for way in ["unmount", "rest", "disconnect"] {
         client.attributes(stage.root).await.unwrap();
         assert_eq!(
-            stage.server.clients(),
+            stage.server.clients(&[]),
             [(stage.root.share, "10.0.0.2".to_owned())]
         );
         match way {
@@ -110,7 +110,7 @@ async fn a_client_is_listed_until_it_unmounts_rests_or_disconnects() {
             _ => client.rpc.disconnect(),
         }
         stage.sleep_ms(1).await;
-        assert_eq!(stage.server.clients(), [], "{way}");
+        assert_eq!(stage.server.clients(&[]), [], "{way}");
     }
 }
 

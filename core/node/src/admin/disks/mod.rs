@@ -14,6 +14,7 @@ mod handover;
 mod paths;
 mod policy;
 mod protection;
+mod reach;
 mod rename;
 mod report;
 mod resize;

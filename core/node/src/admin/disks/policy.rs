@@ -15,6 +15,7 @@ use hedgerow_protocol::{
     is_unfinished, unfinished_advice,
 };
 
+use super::reach::is_nqn;
 use super::{Disks, erasure};
 use crate::admin::cluster::GROUP_TIMEOUT;
 use crate::admin::lookup::refuse_new_mark;
@@ -93,10 +94,6 @@ pub(super) fn warnings(entry: &DiskEntry, topology: &Arc<Topology>) -> Vec<Strin
         .chain(nvme_warning(entry))
         .chain(is_unfinished(&record.description).then(|| unfinished_advice(&record.name)))
         .collect()
-}
-
-fn is_nqn(name: &str) -> bool {
-    name.to_ascii_lowercase().starts_with("nqn.")
 }
 
 /// For a clustered disk whose initiators include an NVMe host.

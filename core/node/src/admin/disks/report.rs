@@ -15,6 +15,7 @@ use hedgerow_protocol::{
     NodeRequest, Topology,
 };
 
+use super::reach::{self, Offer};
 use super::{Disks, check_fits, policy, report_bytes};
 use crate::admin::cluster::{GROUP_TIMEOUT, name_of, view};
 use crate::admin::lookup::{no_such_disk, owns};
@@ -143,6 +144,8 @@ impl Disks {
             let attachments = entry.record.attachments.iter();
             let open = (sessions.open.iter()).filter(|(disk, ..)| *disk == entry.record.disk);
             let mut warnings = warnings(usage.as_ref().err().cloned(), &sessions.silent);
+            let view = view(entry.record.clone(), &exports);
+            warnings.extend(self.reach_warning(&entry, &view.urls, &sessions.silent));
             warnings.extend(policy::warnings(&entry, &topology));
             let (mut extensions, ancestry) = (entry.reported_settings(), entry.ancestry());
             entry.report_sole_holder(&mut extensions);
@@ -165,7 +168,7 @@ impl Disks {
                     .collect(),
                 refused_clients: entry.barred,
                 warnings,
-                view: view(entry.record, &exports),
+                view,
                 extensions,
             }
         };
@@ -189,6 +192,20 @@ impl Disks {
             }
         }
         reports
+    }
+
+    /// `urls` lacks those of the `silent` nodes.
+    fn reach_warning(
+        &self,
+        entry: &DiskEntry,
+        urls: &[String],
+        silent: &[String],
+    ) -> Option<String> {
+        let offer = Offer {
+            urls: silent.is_empty().then_some(urls),
+            has_tls: self.env.host_tls().is_some(),
+        };
+        reach::unreachable_warning(entry, offer)
     }
 
     async fn usages(&self, records: Vec<DiskRecord>) -> Vec<Result<DiskUsage, GroupError>> {

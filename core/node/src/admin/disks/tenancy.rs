@@ -14,8 +14,8 @@ use hedgerow_protocol::{
 
 use super::buckets::check_no_access_rules;
 use super::{
-    Disks, LIST_REPLY_BYTES_MAX, erasure, handover, new_disk, report_bytes, services, settings,
-    shares,
+    Disks, LIST_REPLY_BYTES_MAX, erasure, handover, new_disk, reach, report_bytes, services,
+    settings, shares,
 };
 use crate::admin::cluster::{GROUP_TIMEOUT, changed_meanwhile};
 use crate::admin::lookup::{no_such_disk, owns};
@@ -133,6 +133,7 @@ impl Disks {
         self.secrets.check_nvme_change(&former, &tenancy.rules)?;
         let guarding = (self.guards).guard_handover(&entry, tenant, edit.former_access());
         let handover = guarding.boxed().await?;
+        let cut_off = self.hosts_cut_off(&entry, &tenancy.rules).boxed().await;
         let command = TenancyCommand::ChangeDisk {
             disk,
             revision,
@@ -148,7 +149,22 @@ impl Disks {
         let warning = class.and_then(|class| services::class_warning(&class, &record.policy));
         let mut report = self.report_of_changed(record, protected).await;
         report.warnings.extend(warning.into_iter().chain(grants));
+        reach::report_cut_off(&mut report, &cut_off);
         Ok(report)
+    }
+
+    /// The connected hosts whose I/O ends when the disk gets these `rules`.
+    async fn hosts_cut_off(&self, entry: &DiskEntry, rules: &AccessRules) -> Vec<String> {
+        let before = entry.access_rules().unwrap_or_default();
+        if before == *rules {
+            return Vec::new();
+        }
+        let mut hosts = self.holders.clients_of(entry.record.disk).await;
+        hosts.retain(|host| reach::cuts_off((&before, rules), entry.options.is_share(), host));
+        // A host with several paths is listed for each.
+        hosts.sort();
+        hosts.dedup();
+        hosts
     }
 
     pub(in crate::admin) async fn page_disks(

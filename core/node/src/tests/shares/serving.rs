@@ -44,8 +44,17 @@ async fn a_server_exports_the_configured_shares_and_names_their_clients() {
     assert_eq!(code(mounted), ErrorCode::InUse);
 
     let elsewhere = json!({"access": {"exports": [{"clients": "192.0.2.0/24"}]}});
-    change(&admin, "home", elsewhere).await.unwrap();
-    assert!(client.attributes(root).await.is_err());
+    let mutual = json!({"access": {"exports": [{"clients": "*", "tls": "mutual"}]}});
+    for (rules, warning) in [
+        (elsewhere, "have ended the I/O of"),
+        (mutual, "no host can mount through the export to *"),
+    ] {
+        let warnings = change(&admin, "home", rules).await.unwrap().warnings;
+        assert!(warnings.concat().contains(warning), "{warnings:?}");
+        assert!(client.attributes(root).await.is_err());
+        let clients = admin.show_disk("home").await.unwrap().clients;
+        assert_eq!(clients, Some(Vec::new()));
+    }
     let open = json!({"access": {"exports": [{"clients": "*"}]}});
     change(&admin, "home", open).await.unwrap();
     client.attributes(root).await.unwrap();
