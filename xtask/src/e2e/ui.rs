@@ -43,6 +43,9 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         || run("disks.test.js"),
     )?;
     step("damage, delete and move backups", || run("backups.test.js"))?;
+    step("double-click, and empty a list's last page", || {
+        run("controls.test.js")
+    })?;
     step("sign a browser with several tabs out", || {
         run("session.test.js")
     })?;
