@@ -102,10 +102,11 @@ pub(crate) async fn begin_maintenance(
     let node = session.wait("checking the cluster", request).await?;
     let text = match node.maintenance_ms {
         Some(duration_ms) => format!(
-            "{} is in maintenance for {}: it is not rebuilt while it is down. `--off` ends that \
+            "{} is in maintenance for {}{}: it is not rebuilt while it is down. `--off` ends that \
              sooner",
             node.name,
-            duration::text(duration_ms)
+            duration::text(duration_ms),
+            crate::render::until(node.maintenance_ends_at.as_deref())
         ),
         None => format!("the maintenance of {} has ended already", node.name),
     };

@@ -120,6 +120,17 @@ pub(crate) fn warnings(texts: &[String]) -> String {
     texts.iter().map(line).collect()
 }
 
+/// An RFC 3339 time without its fraction of a second.
+pub(crate) fn time(text: &str) -> String {
+    text.split_once('.')
+        .map_or(text.into(), |(whole, _)| format!("{whole}Z"))
+}
+
+/// ` until` and the time, if that is known.
+pub(crate) fn until(end: Option<&str>) -> String {
+    end.map_or_else(String::new, |end| format!(" until {}", time(end)))
+}
+
 /// Whether a disk or a bucket is protected, and whether its tenant can lift that.
 pub(crate) fn protection(is_protected: bool, is_by_tenant: bool) -> String {
     match (is_protected, is_by_tenant) {

@@ -277,11 +277,12 @@ pub(crate) fn nodes(nodes: &[Node]) -> String {
 /// What a node's state does not say. Its id is shown where its name is ambiguous among `all`.
 pub(crate) fn notes(node: &Node, all: &[Node]) -> Vec<String> {
     let is_ambiguous = all.iter().filter(|other| other.name == node.name).count() > 1;
+    let until = render::until(node.maintenance_ends_at.as_deref());
     let flags = [
         (is_ambiguous, format!("id {}", node.id)),
         (node.replaced_by.is_some(), "replaced".into()),
         (node.failed && node.replaced_by.is_none(), "failed".into()),
-        (node.maintenance, "maintenance".into()),
+        (node.maintenance, format!("maintenance{until}")),
         (node.suspect.is_some(), "suspect".into()),
         (!node.reason.is_empty(), node.reason.clone()),
     ];

@@ -23,7 +23,8 @@ pub(super) fn table<'a>(buckets: impl IntoIterator<Item = &'a Bucket>) -> String
         Right("RF", 3),
         Left("TENANT", 10),
         Left("CLASS", 8),
-        Left("CREATED", 0),
+        Left("CREATED", 7),
+        Left("PROTECTED", 0),
     ];
     let row = |bucket: &Bucket| {
         [
@@ -34,6 +35,7 @@ pub(super) fn table<'a>(buckets: impl IntoIterator<Item = &'a Bucket>) -> String
             or_none(bucket.tenant.as_ref()),
             or_none(bucket.class.as_ref()),
             bucket.created_at.clone(),
+            render::protection(bucket.protected, bucket.protected_by_tenant),
         ]
     };
     render::table(columns, buckets.into_iter().map(row))

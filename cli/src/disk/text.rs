@@ -1,6 +1,6 @@
 //! Disks as text for people.
 //!
-//! Invariant: the table's columns and their order stay as they are, since scripts parse them.
+//! Invariant: the tables' columns keep their places, since scripts parse them.
 
 use hedgerow_admin::{
     Disk, DiskCondition, DiskCopies, DiskDetails, DiskHealth, DiskKind, DiskSpace, FaultySource,
@@ -100,7 +100,7 @@ fn rows<'a>(disks: impl Iterator<Item = (&'a Disk, String, String)>) -> String {
     render::table(columns, disks.map(row))
 }
 
-/// One row for each disk, with its owner and its rules.
+/// One row for each disk, with its owner, its rules and its protection.
 pub(super) fn long_table(disks: &[DiskDetails]) -> String {
     let columns = [
         Left("NAME", 20),
@@ -109,7 +109,8 @@ pub(super) fn long_table(disks: &[DiskDetails]) -> String {
         Left("TENANT", 10),
         Left("CLASS", 8),
         Left("ACCESS", 10),
-        Left("LIMITS", 0),
+        Left("LIMITS", 6),
+        Left("PROTECTED", 0),
     ];
     let row = |details: &DiskDetails| {
         [
@@ -124,6 +125,7 @@ pub(super) fn long_table(disks: &[DiskDetails]) -> String {
                 false => access_summary(details),
             },
             qos_text(&details.qos),
+            render::protection(details.protected, details.protected_by_tenant),
         ]
     };
     render::table(columns, disks.iter().map(row))

@@ -111,6 +111,8 @@ pub(super) fn fields(
     if has_history(details) || space.is_some_and(shares) {
         fields.push(("snapshots", details.snapshots.to_string()));
         fields.push(("schedule", schedule::text(details.schedule)));
+        let next = details.next_snapshot_at.as_deref();
+        fields.extend(next.map(|time| ("next snapshot", crate::render::time(time))));
         fields.extend(space.into_iter().flat_map(|space| {
             let (own, all) = (
                 ByteCount(space.exclusive_bytes),

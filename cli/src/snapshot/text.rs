@@ -4,13 +4,7 @@ use hedgerow_admin::Snapshot;
 use hedgerow_env::ByteCount;
 
 use crate::render::Column::{Left, Right};
-use crate::render::{self, count, printable};
-
-/// An RFC 3339 time without its fraction of a second.
-fn time(text: &str) -> String {
-    text.split_once('.')
-        .map_or(text.into(), |(whole, _)| format!("{whole}Z"))
-}
+use crate::render::{self, count, printable, time};
 
 fn expiry(snapshot: &Snapshot) -> String {
     snapshot.expires_at.as_deref().map_or("never".into(), time)

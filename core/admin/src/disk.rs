@@ -152,6 +152,8 @@ pub struct DiskDetails {
     pub snapshots: u64,
     /// When snapshots are taken and deleted.
     pub schedule: Option<SnapshotSchedule>,
+    /// When the schedule takes its next snapshot (RFC 3339).
+    pub next_snapshot_at: Option<String>,
     /// The snapshot that it was cloned from, while it or one of its snapshots needs that.
     pub parent: Option<DiskParent>,
     /// Whether it is being flattened.
@@ -254,6 +256,7 @@ impl From<DiskReport> for DiskDetails {
             class: tenancy.labels.class,
             snapshots: ancestry.snapshots,
             schedule: ancestry.schedule.map(Into::into),
+            next_snapshot_at: SnapshotSchedule::reported_next(&report.extensions),
             parent: ancestry.parent.map(Into::into),
             flattening: ancestry.flattening.into(),
             reverting: ancestry.is_reverting,
@@ -262,10 +265,7 @@ impl From<DiskReport> for DiskDetails {
             used_bytes: report.used_bytes,
             stored_bytes: report.stored_bytes,
             tiers,
-            health: replication
-                .as_ref()
-                .map(|copies| copies.health)
-                .max(blocked),
+            health: (replication.as_ref().map(|copies| copies.health)).max(blocked),
             condition,
             replication,
             faulty_sources,
@@ -321,6 +321,7 @@ impl DiskDetails {
             qos: Qos::default(),
             snapshots: 0,
             schedule: None,
+            next_snapshot_at: None,
             parent: None,
             flattening: FlatteningState::None,
             reverting: false,

@@ -1,15 +1,18 @@
-//! The fields of reports that describe a node that does not answer, as the root last recorded it.
+//! The fields of reports that come from the root's records of a node: what it last reported before
+//! it stopped answering, and the end of its maintenance.
 //!
 //! Invariant: they are in extensions, so an older client never reads them as current figures.
 
 use hedgerow_env::{StoreId, WallTime};
-use hedgerow_protocol::{ClusterReport, Envelope, NodeReport, decode, encode};
+use hedgerow_protocol::{ClusterReport, Envelope, NodeReport, NodeStatus, decode, encode};
 use serde::{Deserialize, Serialize};
 
 /// In a [`ClusterReport`]: a [`PoolDirectories`] of the nodes that did not report their pools.
 const TAG_POOL_DIRECTORIES: u16 = 260;
 /// In the [`NodeReport`] of a node that is down: when it last answered, in milliseconds.
 const TAG_LAST_CONTACT: u16 = 261;
+/// In the [`NodeStatus`] of a report: the planned end of its maintenance, in milliseconds.
+const TAG_MAINTENANCE_END: u16 = 539;
 
 /// The directory of each of some stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,4 +51,15 @@ pub fn set_last_contact(report: &mut NodeReport, time: WallTime) {
 
 pub(crate) fn last_contact(report: &NodeReport) -> Option<WallTime> {
     report.extensions.number(TAG_LAST_CONTACT).map(WallTime)
+}
+
+/// Adds the planned end of a node's maintenance to its status in a report.
+pub fn set_maintenance_end(status: &mut NodeStatus, time: WallTime) {
+    status.extensions.set_number(TAG_MAINTENANCE_END, time.0);
+}
+
+/// As RFC 3339.
+pub(crate) fn maintenance_end(status: &NodeStatus) -> Option<String> {
+    let time = status.extensions.number(TAG_MAINTENANCE_END);
+    time.map(|time| WallTime(time).to_string())
 }

@@ -98,7 +98,7 @@ pub use kms::{
     KeyHolders, KeyRotation, KmsNode, KmsNodeState, KmsSecrets, KmsStatus, METADATA_BACKUP,
     METADATA_KEY_SUFFIX, MasterKeyUse, RotationSpec,
 };
-pub use last_known::{PoolDirectories, set_last_contact};
+pub use last_known::{PoolDirectories, set_last_contact, set_maintenance_end};
 pub use lifecycle::NodeLifecycle;
 pub use locks::{FileLock, FileLocks};
 pub use mail::{Mail, MailSecurity, MailSettings};

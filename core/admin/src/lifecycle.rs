@@ -34,6 +34,9 @@ pub struct NodeLifecycle {
     pub drained: bool,
     /// The whole duration of its maintenance, if it is in one.
     pub maintenance_ms: Option<u64>,
+    /// The planned end of its maintenance (RFC 3339). A change of the root's leader can delay the
+    /// end. Null for a maintenance that began below feature level 25.
+    pub maintenance_ends_at: Option<String>,
     /// It was removed from the cluster.
     pub removed: bool,
     /// When a node that is down last answered (RFC 3339), to within a minute; `None` if it is up,
@@ -52,6 +55,7 @@ impl From<NodeReport> for NodeLifecycle {
             address: record.as_ref().map(|record| record.address.clone()),
             state: record.as_ref().map(|record| record.state),
             drained: status.drained,
+            maintenance_ends_at: crate::last_known::maintenance_end(&status),
             maintenance_ms: status.maintenance.map(|one| one.duration_ms),
             removed: record.is_none(),
             reason: record.map(|record| record.reason).unwrap_or_default(),

@@ -46,6 +46,9 @@ pub struct Node {
     pub replaced_by: Option<String>,
     /// Whether it is in maintenance.
     pub maintenance: bool,
+    /// The planned end of its maintenance (RFC 3339). A change of the root's leader can delay the
+    /// end. Null for a maintenance that began below feature level 25.
+    pub maintenance_ends_at: Option<String>,
     /// Why it is avoided although it answers.
     pub suspect: Option<String>,
     /// Whether its drain is complete, so that it can be removed.
@@ -92,6 +95,7 @@ impl From<&NodeRecord> for Node {
             failed: false,
             replaced_by: None,
             maintenance: false,
+            maintenance_ends_at: None,
             suspect: None,
             drained: false,
             containers: None,
@@ -125,6 +129,7 @@ impl Node {
             failed: status.failed,
             replaced_by: status.replaced_by.map(node_id),
             maintenance: status.maintenance.is_some(),
+            maintenance_ends_at: crate::last_known::maintenance_end(&status),
             suspect: status.suspect,
             drained: status.drained,
             containers: report.unreported.is_empty().then_some(containers),

@@ -1,7 +1,7 @@
 //! A disk's schedule of snapshots.
 
-use hedgerow_env::VirtualDiskId;
-use hedgerow_protocol::{Schedule, SnapshotRequest};
+use hedgerow_env::{VirtualDiskId, WallTime};
+use hedgerow_protocol::{DiskReport, Extensions, Schedule, SnapshotRequest};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -18,6 +18,27 @@ pub struct SnapshotSchedule {
     /// Each is deleted this long after it was taken, but never the newest.
     #[schema(example = 1209600)]
     pub keep_seconds: u64,
+}
+
+impl SnapshotSchedule {
+    /// In a [`DiskReport`]: when its schedule's next interval begins, in milliseconds.
+    const TAG_NEXT: u16 = 540;
+
+    /// Adds the time of the next scheduled snapshot after `now` to the report of a disk that has a
+    /// schedule.
+    pub fn report_next(report: &mut DiskReport, now: WallTime) {
+        if let Some(schedule) = report.ancestry().schedule {
+            let every_ms = schedule.every_ms.max(1);
+            let next = (now.0 - now.0 % every_ms).saturating_add(every_ms);
+            report.extensions.set_number(Self::TAG_NEXT, next);
+        }
+    }
+
+    /// As RFC 3339.
+    pub(crate) fn reported_next(fields: &Extensions) -> Option<String> {
+        let time = fields.number(Self::TAG_NEXT);
+        time.map(|time| WallTime(time).to_string())
+    }
 }
 
 impl From<Schedule> for SnapshotSchedule {

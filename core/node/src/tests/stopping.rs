@@ -196,3 +196,22 @@ async fn a_node_is_refused_right_after_another_has_died() {
     let refusal = maintain(&admin, "n2").await.unwrap_err().message;
     assert!(refusal.contains("n3"), "{refusal}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn every_node_reports_the_end_of_a_maintenance_and_of_no_earlier_one() {
+    let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let (admin, other) = (n1.admin(), n2.admin());
+    for (hours, start) in [(2, "1970-01-01T02:0"), (1, "1970-01-01T01:0")] {
+        let duration = Some(Duration::from_secs(hours * 3600));
+        let begun = admin.set_maintenance("n3", duration, true).await.unwrap();
+        let end = begun.maintenance_ends_at;
+        assert!(end.as_ref().unwrap().starts_with(start), "{end:?}");
+        cluster.env.sleep(Duration::from_secs(30)).await;
+        assert_eq!(other.node("n3").await.unwrap().maintenance_ends_at, end);
+        let nodes = other.status().await.unwrap().nodes.into_iter();
+        let ends = Vec::from_iter(nodes.filter_map(|node| node.maintenance_ends_at));
+        assert_eq!(ends, Vec::from_iter(end));
+    }
+    admin.set_maintenance("n3", None, false).await.unwrap();
+    assert_eq!(other.node("n3").await.unwrap().maintenance_ends_at, None);
+}

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join5};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
+use hedgerow_admin::SnapshotSchedule;
 use hedgerow_env::{BoxFuture, TenantId};
 use hedgerow_net::GroupError;
 use hedgerow_protocol::{
@@ -180,6 +181,7 @@ impl Disks {
         // `health` is empty while a shard is silent.
         for report in &mut reports {
             let disk = report.view.record.disk;
+            SnapshotSchedule::report_next(report, self.env.cluster_time().estimate);
             if let Some(condition) = conditions.of_disk(&report.view.record) {
                 condition.attach_to(&mut report.extensions);
             }

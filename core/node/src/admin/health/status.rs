@@ -126,6 +126,9 @@ impl Health {
                 unreported: copies.unreported,
                 extensions: Extensions::default(),
             };
+            self.nodes
+                .add_maintenance_ends(&mut health.state.nodes)
+                .await;
             health.set_demotable_bytes(demotable_bytes(&disks, &cluster, &health.replication));
             if let Some(scheme) = self.disks.widest_scheme(&health.replication).await? {
                 health.set_widest_scheme(scheme);

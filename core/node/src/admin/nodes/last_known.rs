@@ -21,7 +21,7 @@ use super::Nodes;
 use crate::admin::cluster::GROUP_TIMEOUT;
 use crate::control::{AdminError, Pending};
 
-const TABLE: RecordTable = RecordTable(20);
+pub(super) const TABLE: RecordTable = RecordTable(20);
 const LEVEL: u16 = LEVEL_CORRUPTION;
 const INVENTORY: &[u8] = b"i";
 const CONTACTS: &[u8] = b"c";

@@ -84,6 +84,8 @@ impl Nodes {
         {
             hedgerow_admin::set_last_contact(&mut report, time);
         }
+        self.add_maintenance_ends(std::slice::from_mut(&mut report.status))
+            .await;
         Ok(reply(report))
     }
 
@@ -129,7 +131,8 @@ impl Nodes {
         };
         let view = self.cluster.healing_view().await?;
         let node = naming::member(&view, named)?.node;
-        let granted = self.change_node(node, change).await?;
+        let mut granted = self.change_node(node, change).await?;
+        let began_at = self.env.cluster_time().estimate;
         let is_new = (view.state.node(node)).is_none_or(|status| status.maintenance.is_none());
         let is_checked = matches!(change, NodeChange::Maintain { force: false, .. });
         if is_new
@@ -147,6 +150,10 @@ impl Nodes {
                 refusal.text(),
                 error.text()
             )));
+        }
+        if let AdminReply::Node(report) = &mut granted {
+            self.record_maintenance_end(&mut report.status, began_at)
+                .await;
         }
         Ok(granted)
     }

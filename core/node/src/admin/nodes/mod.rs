@@ -5,6 +5,7 @@ mod drain;
 mod drives;
 mod last_known;
 mod lifecycle;
+mod maintenance_ends;
 mod node_chap;
 mod pairs;
 mod pools;

@@ -40,6 +40,8 @@ async fn a_schedule_takes_one_snapshot_an_interval_through_an_election_and_expir
     assert_eq!(set.unwrap().schedule.unwrap().every_seconds, 20);
     until(110).await;
     assert_eq!(names(&admin, "a").await, auto(&["0120", "0140"]));
+    let next = admin.show_disk("a").await.unwrap().next_snapshot_at;
+    assert_eq!(next.as_deref(), Some("1970-01-01T00:02:00.000Z"));
     let held = admin.find_snapshot("a", &auto(&["0120"])[0]).await.unwrap();
     admin.set_hold(&held, "audit", true).await.unwrap();
 
@@ -48,7 +50,8 @@ async fn a_schedule_takes_one_snapshot_an_interval_through_an_election_and_expir
     let expected = auto(&["0120", "0200", "0220", "0240"]);
     assert_eq!(names(&admin, "a").await, expected);
 
-    schedule(&admin, Value::Null).await.unwrap();
+    let ended = schedule(&admin, Value::Null).await.unwrap();
+    assert_eq!(ended.next_snapshot_at, None);
     admin.set_hold(&held, "audit", false).await.unwrap();
     let brief = form(json!({"name": "brief", "keep_seconds": 5}));
     admin.create_snapshot("a", brief, None).await.unwrap();
