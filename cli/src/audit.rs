@@ -18,6 +18,9 @@ pub(crate) struct AuditOptions {
     /// Only the entries on the disk, node or other object of this name
     #[arg(long, value_name = "NAME")]
     target: Option<String>,
+    /// Only the entries of this action, such as disk.delete, or of one half of it: disk, delete
+    #[arg(long, value_name = "ACTION")]
+    action: Option<String>,
     /// How many entries to show, up to 500
     #[arg(long, value_name = "N", default_value_t = 50)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=500))]
@@ -39,6 +42,7 @@ pub(crate) fn run(
             limit: Some(options.limit),
             actor: options.actor,
             target: options.target,
+            action: options.action,
         };
         let reading = session.client.audit(&filter);
         let page = session.wait("reading the audit log", reading).await?;
@@ -47,7 +51,10 @@ pub(crate) fn run(
             return Ok(());
         }
         if page.entries.is_empty() {
-            say!("no audit entries; changes are recorded from feature level 4 on");
+            match filter.actor.or(filter.target).or(filter.action) {
+                Some(_) => say!("no audit entry matches; names and actions must match in full"),
+                None => say!("no audit entries; changes are recorded from feature level 4 on"),
+            }
             return Ok(());
         }
         let columns = [

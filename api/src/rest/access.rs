@@ -126,11 +126,14 @@ struct AuditQuery {
     actor: Option<String>,
     /// Only entries about the object of this name.
     target: Option<String>,
+    /// Only entries of this action, such as `disk.delete`, or of one half of it: `disk`, `delete`.
+    action: Option<String>,
 }
 
 /// Read the audit log
 ///
-/// Newest first. A tenant sees only the entries of its own tokens.
+/// Newest first. A tenant sees the entries of its own tokens, and what operators and admins did to
+/// its disks, shares, buckets and access keys.
 #[utoipa::path(
     get, path = "/audit", tag = "access", params(Paging, AuditQuery),
     responses((status = 200, description = "A page of entries; `total` is null.", body = AuditList))
@@ -144,6 +147,7 @@ async fn list_audit_entries(
         cursor,
         actor,
         target,
+        action,
     } = query;
     let paging = Paging { limit, cursor };
     let before = paging
@@ -157,6 +161,7 @@ async fn list_audit_entries(
             limit,
             actor,
             target,
+            action,
         })
         .await?;
     let next = page.next_before.map(|id| id.to_string());

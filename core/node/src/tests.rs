@@ -6,6 +6,7 @@ mod admissions;
 mod alert_log;
 mod announcements;
 mod attachments;
+mod audit;
 mod backup;
 mod bucket_grants;
 mod bucket_locks;

@@ -50,7 +50,8 @@ pub struct AuditEntry {
     pub actor: String,
     /// The actor's role.
     pub role: RoleName,
-    /// The address that it came from; null within a node's process.
+    /// The address that it came from; null within a node's process, and for a tenant that did
+    /// not make the request.
     pub source: Option<String>,
     /// What was asked, such as `disk.create`.
     pub action: String,
@@ -103,6 +104,8 @@ pub struct AuditFilter {
     pub actor: Option<String>,
     /// Only those with this target.
     pub target: Option<String>,
+    /// Only those with this action (`disk.delete`), or with this half of one (`disk`, `delete`).
+    pub action: Option<String>,
 }
 
 /// A page of the audit log.
@@ -116,19 +119,22 @@ pub struct AuditPage {
 }
 
 impl AdminClient {
-    /// A page of the audit log. A tenant gets only the entries of its own tokens. Below feature
-    /// level 4 the log is empty.
+    /// A page of the audit log. A tenant gets the entries of its own tokens, and what others did
+    /// to its objects. Below feature level 4 the log is empty.
     ///
     /// # Errors
-    /// No answer.
+    /// `NeedsUpgrade` if the node is too old to search by action, or no answer.
     pub async fn audit(&self, filter: &AuditFilter) -> Result<AuditPage, AdminError> {
-        let query = AuditQuery {
+        let mut query = AuditQuery {
             before: filter.before,
             limit: filter.limit.unwrap_or(PAGE_DEFAULT),
             actor: filter.actor.clone(),
             target: filter.target.clone(),
             ..AuditQuery::default()
         };
+        if let Some(action) = &filter.action {
+            query.set_action(action);
+        }
         match self.call_access(AccessRequest::Audit(query)).await? {
             AccessReply::Audit(page) => Ok(AuditPage {
                 entries: page.entries.into_iter().map(AuditEntry::of).collect(),

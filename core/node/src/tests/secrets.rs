@@ -1,6 +1,6 @@
 //! Wrapped secrets through whole nodes: on their drives, in an outage, a rotation and an upgrade.
 
-mod authority;
+pub(super) mod authority;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -121,20 +121,11 @@ fn append(state: &mut dyn Update, record: &AuditRecord) -> Result<(), StateError
     Ok(())
 }
 
-fn is_wanted(query: &AuditQuery, record: &AuditRecord) -> bool {
-    let bare_actor = record.actor.split_once(':').map(|(_, name)| name);
-    let is_actor = |actor: &str| actor == record.actor || Some(actor) == bare_actor;
-    query.actor.as_deref().is_none_or(is_actor)
-        && (query.target.as_ref()).is_none_or(|target| *target == record.target)
-        && query.role.is_none_or(|role| role == record.role)
-}
-
 /// `RootQuery::Audit`. A page may be short, or empty, before the end of the log.
 pub(super) fn answer(view: &dyn View, query: &AuditQuery) -> Result<AuditAnswer, StateError> {
     let newest = query.before.unwrap_or(u64::MAX).saturating_sub(1);
     let limit = query.limit.clamp(1, AUDIT_PAGE_MAX) as usize;
-    let is_filtered = query.actor.is_some() || query.target.is_some() || query.role.is_some();
-    let examined = if is_filtered {
+    let examined = if query.is_filtered() {
         Knob::AuditPage.of(EXAMINED_MAX)
     } else {
         limit
@@ -147,8 +138,7 @@ pub(super) fn answer(view: &dyn View, query: &AuditQuery) -> Result<AuditAnswer,
             page.next = Some(sequence + 1);
             break;
         }
-        let record = tables::read_value(value)?;
-        if is_wanted(query, &record) {
+        if let Some(record) = query.select(tables::read_value(value)?) {
             page.entries.push((sequence, record));
         }
     }

@@ -6,17 +6,19 @@
 use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Env, event};
+use hedgerow_env::{Env, TenantId, event};
 use hedgerow_net::{GroupClient, GroupError};
 use hedgerow_protocol::{
     AUDIT_NAME_BYTES_MAX, AUDIT_PAGE_MAX, AUDIT_TEXT_BYTES_MAX, AdminReply, AdminRequest,
     AuditAnswer, AuditCommand, AuditQuery, AuditRecord, AuditResult, Extensions, Principal,
-    RefusalKind, Role, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, TrashEntry,
+    RefusalKind, Role, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal,
+    TAG_AUDIT_ACTION, TrashEntry,
 };
 
 use super::Access;
 use super::describe::{Description, Target, describe_purge};
-use crate::admin::cluster::{GROUP_TIMEOUT, check_extensions};
+use super::owners::Owners;
+use crate::admin::cluster::GROUP_TIMEOUT;
 use crate::control::AdminError;
 
 /// A reply waits this long for its outcome to be stored, so that the client still gets it in time.
@@ -31,6 +33,25 @@ pub(in crate::admin) struct PendingAudit {
     record: AuditRecord,
     /// The root refused the intent, so it would refuse the outcome too.
     is_only_logged: bool,
+}
+
+impl PendingAudit {
+    /// Replaces the target and the parameters. `target` is `None` to keep it.
+    pub(in crate::admin) fn revise(&mut self, target: Option<&str>, parameters: &str) {
+        if let Some(target) = target {
+            self.record.target = truncated(target, AUDIT_NAME_BYTES_MAX);
+        }
+        self.record.parameters = truncated(parameters, AUDIT_TEXT_BYTES_MAX);
+    }
+
+    /// Puts the entry into the logs of the tenants whose objects it changes.
+    pub(in crate::admin) fn show_to(&mut self, owners: &Owners) {
+        let (mut targets, parameters) = owners.views(&self.record.target);
+        for (_, target) in &mut targets {
+            *target = truncated(target, AUDIT_NAME_BYTES_MAX);
+        }
+        self.record.show_to(&targets, parameters);
+    }
 }
 
 /// `text`, cut to at most `bytes_max` with an ellipsis.
@@ -133,10 +154,7 @@ impl Access {
                 Ok(())
             }
             Err(error) => {
-                let mut record = entry.record.clone();
-                record.result = AuditResult::Refused;
-                record.reason = "not attempted: the root did not answer".into();
-                log(&self.env, &record);
+                let record = self.log_unattempted(entry);
                 // The intent may be stored all the same, and would then stay pending.
                 if matches!(error, GroupError::Unknown { .. }) {
                     self.store_in_background(record);
@@ -144,6 +162,15 @@ impl Access {
                 Err(error.into())
             }
         }
+    }
+
+    /// Logs that the change is given up because the root does not answer, and returns that outcome.
+    pub(in crate::admin) fn log_unattempted(&self, entry: &PendingAudit) -> AuditRecord {
+        let mut record = entry.record.clone();
+        record.result = AuditResult::Refused;
+        record.reason = "not attempted: the root did not answer".into();
+        log(&self.env, &record);
+        record
     }
 
     /// Logs the outcome and stores it. The reply stands whether or not that succeeds.
@@ -170,14 +197,15 @@ impl Access {
     pub(in crate::admin) async fn audit_override_intent(
         &self,
         principal: &Principal,
-        (bucket, warning): (&str, &str),
+        (bucket, owner, warning): (&str, TenantId, &str),
     ) -> Result<PendingAudit, AdminError> {
         let description = Description {
             action: "bucket.override-lock",
             target: Target::Named(bucket.into()),
             parameters: format!("warning={warning:?}"),
         };
-        let entry = self.audit_entry(principal, description, bucket);
+        let mut entry = self.audit_entry(principal, description, bucket);
+        entry.show_to(&Owners::sole(owner, bucket));
         store(&self.env, &self.groups, &entry.record, GROUP_TIMEOUT).await?;
         Ok(entry)
     }
@@ -194,7 +222,9 @@ impl Access {
             ..Principal::local()
         };
         let description = describe_purge(purged, why_early);
-        let entry = self.audit_entry(&principal, description, &purged.name);
+        let mut entry = self.audit_entry(&principal, description, &purged.name);
+        // The reason for an early purge describes the cluster, which a tenant may not read.
+        entry.show_to(&Owners::sole(purged.record.tenant, &purged.name).without_parameters());
         store(&self.env, &self.groups, &entry.record, GROUP_TIMEOUT).await?;
         Ok(entry)
     }
@@ -249,14 +279,18 @@ impl Access {
         });
     }
 
-    /// A page that is full unless it is the last. A tenant gets only its own entries.
+    /// A page that is full unless it is the last. A tenant gets its own entries, and those on its
+    /// objects.
     pub(in crate::admin) async fn read_audit(
         &self,
         principal: &Principal,
         mut query: AuditQuery,
     ) -> Result<AuditAnswer, AdminError> {
-        check_extensions(&query.extensions)?;
-        query.role = principal.tenant().map(Role::Tenant).or(query.role);
+        (query.extensions.check(&[TAG_AUDIT_ACTION]))
+            .map_err(|error| AdminError::Refused(RefusalKind::NEEDS_UPGRADE, error.to_string()))?;
+        if let Some(tenant) = principal.tenant() {
+            query.confine_to(tenant);
+        }
         query.limit = query.limit.clamp(1, AUDIT_PAGE_MAX);
         let limit = query.limit as usize;
         // One entry beyond the page shows whether another page follows.
@@ -269,7 +303,9 @@ impl Access {
             else {
                 break;
             };
-            entries.extend(page.entries);
+            // A leader of release 1.0 does not filter by action.
+            let found = page.entries.into_iter();
+            entries.extend(found.filter(|(_, record)| query.wants_action(&record.action)));
             let Some(next) = page.next else { break };
             query.before = Some(next);
         }

@@ -9,9 +9,10 @@ use hedgerow_protocol::{
     BucketChange, BucketRef, BucketRequest, BucketTransfer, DamageCursor, DamageRequest,
     DestinationRequest, DiskDeletion, DiskEdit, Edit, KmsRequest, MirrorAction, MirrorRequest,
     NewAccessKey, NewClone, PkiRequest, PlacementRule, Policy, PolicyChange, PoolChange,
-    RecoveryRequest, Residence, Role, ScrubAction, Settings, SnapshotRef, SnapshotRequest,
-    TenancyRequest, TierSettings, TokenGrant, TrashEntry, TrashId, TrashRequest,
+    RecoveryRequest, Residence, Role, ScrubAction, SnapshotRef, SnapshotRequest, TenancyRequest,
+    TokenGrant, TrashEntry, TrashId, TrashRequest,
 };
+use serde_json::Value;
 
 /// The object of a change, as the request names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,31 +108,20 @@ impl Description {
             .given("data_centres", data_centres.map(|names| names.join(",")))
             .given("description", change.description.as_ref())
     }
+}
 
-    fn settings(self, settings: &Settings) -> Self {
-        let rate = settings.background_bytes_per_second;
-        let tiers = Some(settings.tiers()).filter(|tiers| *tiers != TierSettings::default());
-        self.with("rebuild_after_ms", settings.rebuild_after_ms)
-            .limit("background_bytes_per_second", rate)
-            .with("rebalance", settings.rebalance)
-            .limit("split_after_blobs", settings.split_after_blobs)
-            .given(
-                "lock_override",
-                (settings.chosen_lock_override()).map(|is_on| if is_on { "on" } else { "off" }),
-            )
-            .given("new_disks_closed", settings.chosen_closing())
-            .given(
-                "trash_time_ms",
-                (settings.extensions).number(hedgerow_protocol::TAG_TRASH_TIME),
-            )
-            .given("tier_window_ms", tiers.map(|tiers| tiers.window_ms))
-            .given("tier_hot_requests", tiers.map(|tiers| tiers.hot_requests))
-            .given("tier_cold_after_ms", tiers.map(|tiers| tiers.cold_after_ms))
-            .given(
-                "tier_flash_limit_percent",
-                tiers.map(|tiers| tiers.flash_limit_percent),
-            )
-    }
+/// The parameters of a request that replaces a whole value: the fields in which the JSON object
+/// `after` differs from `before`, each with its new value. `null` is an object without fields.
+pub(in crate::admin) fn describe_changes(before: &Value, after: &Value) -> String {
+    let fields = after.as_object().or(before.as_object());
+    let keys = fields.into_iter().flat_map(serde_json::Map::keys);
+    let changed = keys.filter(|key| before[key.as_str()] != after[key.as_str()]);
+    let add = |description: Description, key: &String| match &after[key.as_str()] {
+        Value::Null => description.with(key, "none"),
+        Value::String(text) => description.with(key, text),
+        other => description.with(key, other),
+    };
+    changed.fold(Description::named("", ""), add).parameters
 }
 
 fn placement(rule: PlacementRule) -> &'static str {
@@ -203,7 +193,7 @@ pub(in crate::admin) fn describe(request: &AdminRequest) -> Option<Description> 
         R::Finalise { level, ignore_down } => Description::named("cluster.upgrade", "")
             .with("level", level)
             .flag("ignore_down", *ignore_down),
-        R::SetSettings { settings, .. } => Description::named("cluster.set", "").settings(settings),
+        R::SetSettings { .. } => Description::named("cluster.set", ""),
         R::Access(request) => return describe_access(request),
         R::Tenancy(request) => return describe_tenancy(request),
         R::Trash(request) => return describe_trash(request),

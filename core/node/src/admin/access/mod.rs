@@ -7,6 +7,7 @@ mod audit;
 mod describe;
 mod idempotency;
 mod issued;
+mod owners;
 mod roles;
 mod tokens;
 
@@ -16,7 +17,8 @@ use hedgerow_env::Env;
 use hedgerow_net::GroupClient;
 
 pub(super) use self::audit::PendingAudit;
-pub(super) use self::describe::{Description, Target, describe};
+pub(super) use self::describe::{Description, Target, describe, describe_changes};
+pub(super) use self::owners::{Subjects, found};
 pub(super) use self::roles::check_role;
 use crate::admin::cluster::ClusterClient;
 use crate::admin::lookup::Lookup;

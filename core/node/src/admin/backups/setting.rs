@@ -78,6 +78,14 @@ impl Backups {
         Ok((key, stored))
     }
 
+    /// The subject's own schedule. It is refused as not found if there is none.
+    pub(in crate::admin) async fn stored_backup_schedule(
+        &self,
+        subject: &BackupSubject,
+    ) -> Result<Option<BackupScheduleRecord>, AdminError> {
+        Ok(self.check_backup_schedule(subject, None).await?.1)
+    }
+
     /// Never 0, which stands for a schedule of 1.0.0.
     fn new_schedule_id(&self) -> u64 {
         self.env.random("backup-schedule").bits().max(1)

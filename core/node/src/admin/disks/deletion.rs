@@ -271,7 +271,7 @@ impl Disks {
         let Some(overriding) = overriding else {
             return self.propose_deletion(name, plain).await;
         };
-        let what = (name, overriding.warning.as_str());
+        let what = (name, entry.record.tenant, overriding.warning.as_str());
         let audit = self.access.audit_override_intent(caller, what).await?;
         let command = if overriding.is_guarded { locked } else { plain };
         let deleted = self.propose_deletion(name, command).await;

@@ -14,7 +14,7 @@ use hedgerow_protocol::{
 };
 
 use super::{AdminService, transfers};
-use crate::admin::access::{Target, check_role, describe};
+use crate::admin::access::{Subjects, Target, check_role, describe};
 use crate::admin::cluster::{GROUP_TIMEOUT, naming};
 use crate::admin::tasks::TaskEffect;
 use crate::control::{AdminError, Pending};
@@ -34,8 +34,10 @@ impl AdminService {
                 .answer_tracked(principal, request, expected, None)
                 .await;
         };
+        let subjects = Subjects::of(principal, &request, &description.target);
         if let Some(disk) = transfers::transferred_disk(&request) {
-            let transfer = self.answer_transfer(principal, request, (disk, description), allowed);
+            let what = (disk, description, subjects);
+            let transfer = self.answer_transfer(principal, request, what, allowed);
             return transfer.boxed().await;
         }
         let (target, disk) = self.resolve(principal, &description.target).await;
@@ -57,6 +59,8 @@ impl AdminService {
                 .answer_tracked(principal, request, expected, disk)
                 .await;
         }
+        self.add_details(&mut entry, &request, &subjects, disk.as_ref())
+            .await?;
         self.access.audit_intent(&mut entry, &request).await?;
         let result = self
             .answer_tracked(principal, request, expected, disk)

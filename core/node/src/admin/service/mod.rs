@@ -4,6 +4,7 @@
 //! Invariants: a refused request has changed nothing; a reply of protocol version 4 goes only to a
 //! request of that version.
 
+mod audit_details;
 mod control;
 mod dispatch;
 mod endpoint;

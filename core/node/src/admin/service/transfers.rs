@@ -15,7 +15,7 @@ use hedgerow_protocol::{
 };
 
 use super::AdminService;
-use crate::admin::access::{Description, PendingAudit};
+use crate::admin::access::{Description, PendingAudit, Subjects};
 use crate::control::AdminError;
 
 /// One entry stands for the calls of this long.
@@ -94,7 +94,7 @@ impl AdminService {
         &self,
         principal: &Principal,
         request: AdminRequest,
-        (disk, description): (VirtualDiskId, Description),
+        (disk, description, subjects): (VirtualDiskId, Description, Subjects),
         allowed: Result<(), AdminError>,
     ) -> Result<AdminReply, AdminError> {
         let key = (principal.name.clone(), description.action, disk);
@@ -103,6 +103,8 @@ impl AdminService {
         if !*is_recorded {
             let mut entry = self.transfer_entry(principal, &description).await;
             if allowed.is_ok() {
+                self.add_details(&mut entry, &request, &subjects, None)
+                    .await?;
                 self.access.audit_intent(&mut entry, &request).await?;
             }
             (*is_recorded, recorded) = (true, Some(entry));
@@ -120,7 +122,11 @@ impl AdminService {
             self.access.audit_outcome(entry, &result).await;
         }
         if lacks_success {
-            let entry = self.transfer_entry(principal, &description).await;
+            let mut entry = self.transfer_entry(principal, &description).await;
+            // The transfer has happened, so it is recorded even if its owner cannot be looked up.
+            if let Ok(owners) = self.access.owners(&subjects, None).await {
+                entry.show_to(&owners);
+            }
             self.access
                 .audit_outcome(entry, &Ok(AdminReply::Done))
                 .await;

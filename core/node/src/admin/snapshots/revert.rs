@@ -241,7 +241,8 @@ impl Snapshots {
             }),
             false => command(generation),
         });
-        let what = (bucket.record.name.as_str(), overriding.warning.as_str());
+        let (name, owner) = (bucket.record.name.as_str(), bucket.record.tenant);
+        let what = (name, owner, overriding.warning.as_str());
         let audit = self.access.audit_override_intent(caller, what).await?;
         let reverted = reverting.await;
         self.access.audit_override_outcome(audit, &reverted).await;

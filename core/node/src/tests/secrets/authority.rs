@@ -27,7 +27,7 @@ fn authority() -> AuthorityRecord {
 }
 
 /// Hashes a join token only with the authority's key in the clear. It may have the key's file.
-struct Notary(Option<LocalAuthority>);
+pub(in crate::tests) struct Notary(pub(in crate::tests) Option<LocalAuthority>);
 
 impl Signer for Notary {
     fn trusted(&self) -> TrustedAuthority {

@@ -100,6 +100,8 @@ fn pages_are_newest_first_and_filtered() {
     assert_eq!(ids(|query| query.actor = Some("token:acme".into())), [6, 3]);
     assert_eq!(ids(|query| query.target = Some("disk-1".into())), [5, 3, 1]);
     assert_eq!(ids(|query| query.role = Some(TENANT)), [6, 3]);
+    assert_eq!(ids(|query| query.set_action("delete")).len(), 6);
+    assert_eq!(ids(|query| query.set_action("disk.del")), [0; 0]);
 }
 
 #[test]
