@@ -283,7 +283,7 @@ async fn create(session: &Session, options: CreateMirror) -> anyhow::Result<()> 
     let mut mirror = session.wait("creating the mirror", creating).await?;
     let warnings = take_warnings(session, &mut mirror);
     let goal = match options.wait {
-        true => MirrorGoal::Copied,
+        true => MirrorGoal::MembersCopied,
         false => MirrorGoal::Accepted,
     };
     let followed = follow(session, mirror, goal).await;
@@ -329,8 +329,8 @@ async fn force(session: &Session, name: &str, yes: bool) -> anyhow::Result<()> {
         "If {peer} still serves the disks, there are two primaries: keep hosts away from it."
     );
     let consequence = format!("{} {risk}", text::starting_point(&seen));
-    let doomed = text::uncopied_warning(&seen);
-    let warnings = Vec::from_iter(seen.warning.iter().cloned().chain(doomed));
+    let lacking = text::lacking_warnings(&seen);
+    let warnings = Vec::from_iter(seen.warning.iter().cloned().chain(lacking));
     let question = format!("Promote {name} by force?");
     ask(yes, &warnings, &consequence, &question)?;
     // A round may have finished while the question was open. The change still names `seen`.
@@ -395,6 +395,10 @@ async fn verify(session: &Session, name: &str) -> anyhow::Result<()> {
     if sum.differences.is_empty() {
         return Ok(());
     }
+    ensure!(
+        !(sum.differences.iter()).all(|it| it.ends_with("is left out of the copy")),
+        "the copy is incomplete: `hedgerow mirror show {name}` says why"
+    );
     // The differences decide the exit code, even if the mirror cannot be looked up.
     let resync = match find(session, name).await {
         Ok(mirror) => mirror.full_resync_advice(),

@@ -71,7 +71,7 @@ pub(super) async fn remove(session: &Session, options: RemoveMembers) -> anyhow:
     let removing = session.client.remove_from_mirror(&seen, options.disks);
     let mut mirror = session.wait("removing the disks", removing).await?;
     if options.wait {
-        let followed = follow(session, mirror, MirrorGoal::MembersCopied).await;
+        let followed = follow(session, mirror, MirrorGoal::MembersReleased).await;
         mirror = followed.map_err(|error| failure::with_note(error, "the disks were removed"))?;
     }
     let note = printable(&format!(

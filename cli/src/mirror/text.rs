@@ -82,6 +82,7 @@ fn details_with(
         ("lag", lag(mirror)),
     ];
     let known = [
+        ("left out", listed(&mirror.left_out_disks)),
         ("not copied yet", uncopied(mirror)),
         ("point", mirror.point.clone()),
         ("round", mirror.round.map(transfer)),
@@ -134,7 +135,11 @@ pub(super) fn warnings(mirrors: &[Mirror]) -> String {
 /// The section of `status`, after an empty line. Those that need attention come first.
 pub(crate) fn summary(mut mirrors: Vec<Mirror>) -> String {
     mirrors.sort_by_key(|it| {
-        !it.overdue && it.error.is_none() && it.warning.is_none() && it.advice.is_none()
+        !it.overdue
+            && it.left_out_disks.is_empty()
+            && it.error.is_none()
+            && it.warning.is_none()
+            && it.advice.is_none()
     });
     match mirrors.len() {
         0 => String::new(),
@@ -183,14 +188,25 @@ pub(super) fn is_copy(mirror: &Mirror) -> bool {
     matches!(mirror.role, "secondary" | "promoting")
 }
 
-fn uncopied(mirror: &Mirror) -> Option<String> {
-    Some(mirror.uncopied_disks.join(", ")).filter(|names| !names.is_empty())
+fn listed(names: &[String]) -> Option<String> {
+    (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// Names the standbys that a forced promotion of `mirror` deletes.
-pub(super) fn uncopied_warning(mirror: &Mirror) -> Option<String> {
-    let names = uncopied(mirror).filter(|_| is_copy(mirror))?;
-    Some(format!("the unfinished first copy of {names} is deleted"))
+/// The members without a finished copy, except for those that are shown as left out.
+fn uncopied(mirror: &Mirror) -> Option<String> {
+    let mut names = mirror.uncopied_disks.clone();
+    names.retain(|name| !mirror.left_out_disks.contains(name));
+    listed(&names)
+}
+
+/// Names the members that a forced promotion of `mirror` does without.
+pub(super) fn lacking_warnings(mirror: &Mirror) -> Vec<String> {
+    let unfinished = listed(&mirror.uncopied_disks)
+        .map(|names| format!("the unfinished first copy of {names} is deleted"));
+    let left_out =
+        listed(&mirror.left_out_disks).map(|names| format!("this cluster has no copy of {names}"));
+    let all = unfinished.into_iter().chain(left_out);
+    all.filter(|_| is_copy(mirror)).collect()
 }
 
 /// What a forced promotion of `mirror` serves.

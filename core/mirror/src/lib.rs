@@ -4,6 +4,7 @@
 
 mod block_copy;
 mod compare;
+mod left_out;
 mod membership;
 mod pacer;
 mod packing;
@@ -12,6 +13,7 @@ mod room;
 
 pub use block_copy::{Batch, BlockCopy};
 pub use compare::{differing_rows, union_of};
+pub use left_out::{also_leaving_out, first_copy_to_give_up, is_failure_lasting};
 pub use membership::{MemberDifference, member_difference, new_identities};
 pub use pacer::Pacer;
 pub use packing::{pack, unpack};

@@ -21,7 +21,8 @@ pub enum Duty {
     TakePoint,
     /// Create the disks as this point describes them.
     CreateDisks(PointId),
-    /// Copy the first point, as its difference from the second.
+    /// Copy the first point, as its difference from the second. If they are the same, only the
+    /// members that this cluster lacks in it.
     Copy(PointId, Option<PointId>),
     /// Propose this step.
     Propose(Box<MirrorStep>),
@@ -61,7 +62,7 @@ pub fn duty(own: &MirrorRecord, peer: PeerAnswer<'_>, now: WallTime) -> Option<D
             (is_wanted && peer.points.contains(&newest.id)).then_some(Duty::TakePoint)
         }
         (Demoted(Some(last)), Secondary(Some(Requested(point)))) if point == last => {
-            propose(MirrorStep::SetHandover(Some(Granted(last))))
+            propose(MirrorStep::SetHandover(Some(Granted(last)))).filter(|_| own.is_complete())
         }
         (Secondary(Some(Requested(point))), Secondary(Some(Granted(last)))) if point == last => {
             propose(MirrorStep::Promote)
@@ -80,7 +81,8 @@ fn next_round(own: &MirrorRecord, peer: &MirrorSummary) -> Option<Duty> {
         return Some(Duty::CreateDisks(newest));
     }
     let base = own.newest().filter(|_| !own.contents.may_replace);
-    if base.is_some_and(|base| base == newest || !peer.points.contains(&base)) {
+    let is_current = base == Some(newest) && own.is_complete();
+    if is_current || base.is_some_and(|base| !peer.points.contains(&base)) {
         return None;
     }
     match round_to_resume(own, newest) {
@@ -150,15 +152,7 @@ pub fn promotion(own: &MirrorRecord, peer: PeerAnswer<'_>) -> Result<Option<Mirr
             })
         }
         (Secondary(_), Demoted(last)) if can_follow && !own.is_recovered && !peer.is_recovered => {
-            let has = |last: &PointId| own.newest() == Some(*last) && !own.contents.may_replace;
-            match last.filter(|last| has(last) || active(Mutant::HandoverBeforeFinalPoint)) {
-                Some(last) => Ok(Some(MirrorStep::SetHandover(Some(Requested(last))))),
-                None => Err(Obstacle::Wait(format!(
-                    "the final point of mirror {name} has not arrived from {other} yet{}",
-                    (own.observed.fault.as_ref())
-                        .map_or(String::new(), |it| format!(": {}", it.message))
-                ))),
-            }
+            handover_request(own, last).map(Some)
         }
         (Secondary(Some(Granted(_))), _) => Err(refuse(format!(
             "this cluster has handed mirror {name} over to {other}"
@@ -167,6 +161,29 @@ pub fn promotion(own: &MirrorRecord, peer: PeerAnswer<'_>) -> Result<Option<Mirr
             "peer {other} has no final point of mirror {name} that this cluster could copy"
         ))),
     }
+}
+
+/// Asks for the handover once this cluster has all members in the peer's final point, `last`.
+fn handover_request(own: &MirrorRecord, last: Option<PointId>) -> Result<MirrorStep, Obstacle> {
+    let (name, other) = (&own.name, &own.peer);
+    let has = |last: &PointId| own.newest() == Some(*last) && !own.contents.may_replace;
+    let Some(last) = last.filter(|last| has(last) || active(Mutant::HandoverBeforeFinalPoint))
+    else {
+        return Err(Obstacle::Wait(format!(
+            "the final point of mirror {name} has not arrived from {other} yet{}",
+            (own.observed.fault.as_ref()).map_or(String::new(), |it| format!(": {}", it.message))
+        )));
+    };
+    let lacking = own.left_out_names().join(", ");
+    if lacking.is_empty() {
+        return Ok(MirrorStep::SetHandover(Some(Requested(last))));
+    }
+    let causes = own.left_out().causes();
+    Err(Obstacle::Wait(format!(
+        "this cluster has no copy of {lacking}, so only a forced promotion is possible (CLI: \
+         `hedgerow mirror promote {name} --force`){}",
+        causes.map_or(String::new(), |causes| format!(". {causes}"))
+    )))
 }
 
 /// The step that makes this cluster follow the peer.

@@ -36,6 +36,7 @@ mod metrics;
 mod mirror_advice;
 mod mirror_buckets;
 mod mirror_containers;
+mod mirror_left_out;
 mod mirror_members;
 mod mirror_room;
 mod mirror_settings;

@@ -77,7 +77,7 @@ macro_rules! for_each_kind {
             hedgerow_protocol::PeerCall, hedgerow_protocol::PeerAnswer,
             hedgerow_protocol::KeyLimits, hedgerow_protocol::DestinationRecord,
             hedgerow_protocol::MemberSettings, hedgerow_protocol::Membership,
-            hedgerow_protocol::MemberIdentity,
+            hedgerow_protocol::MemberIdentity, hedgerow_protocol::LeftOut,
             hedgerow_protocol::AlertRecord, hedgerow_protocol::SilenceRecord,
             hedgerow_protocol::Suspension, hedgerow_protocol::IssuedList,
             hedgerow_protocol::Expiries,

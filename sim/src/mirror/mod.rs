@@ -52,6 +52,7 @@ const FORCED_FAILOVER: &str = "forced failover";
 const REVERTED_ROUND: &str = "reverted round";
 const RESYNC: &str = "resync";
 const ADDED_MEMBER: &str = "added member";
+const LEFT_OUT_MEMBER: &str = "omitted member";
 const GUARDED_ROUND: &str = "guarded round";
 const ROUND_WITHOUT_ROOM: &str = "roomless round";
 const UNDELETED_COPY: &str = "undeleted standby";
@@ -72,6 +73,7 @@ pub fn counts(report: &Report) -> String {
         FORCED_FAILOVER,
         RESYNC,
         ADDED_MEMBER,
+        LEFT_OUT_MEMBER,
         GUARDED_ROUND,
         ROUND_WITHOUT_ROOM,
         UNDELETED_COPY,

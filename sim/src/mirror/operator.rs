@@ -81,20 +81,20 @@ impl Operator<'_> {
         sites
             .insist(0, AdminRequest::Mirrors(Box::new(request)))
             .await?;
-        // Until then only access rules keep clients out, and these clients enter below those.
         sites
             .wait(1, "the standby disks", |it| !it.members.is_empty())
             .await?;
-        sites.env.spawn("client", clients::run(sites.clone(), 1));
         for side in 0..2 {
             sites
                 .env
                 .spawn("oracle", oracle::inspect(sites.clone(), side));
         }
-        sites
-            .wait(1, "the first point", |it| !it.points.is_empty())
-            .await
-            .map(drop)
+        let is_copied = |it: &MirrorRecord| !it.points.is_empty() && it.is_complete();
+        sites.wait(1, "the first point", is_copied).await?;
+        // A first copy that is given up gets a new standby. Until that joins the mirror only access
+        // rules keep clients out, and these clients enter below those.
+        sites.env.spawn("client", clients::run(sites.clone(), 1));
+        Ok(())
     }
 
     async fn perform(&mut self, episode: Episode) -> Result<(), Failure> {

@@ -7,7 +7,9 @@ use super::model::{END, Member};
 use super::mount::BLOCKS;
 use super::operator::Operator;
 use super::oracle::judge;
-use super::{ADDED_MEMBER, GUARDED_ROUND, ROUND_WITHOUT_ROOM, SECOND, SIDES, Sites, text};
+use super::{
+    ADDED_MEMBER, GUARDED_ROUND, LEFT_OUT_MEMBER, ROUND_WITHOUT_ROOM, SECOND, SIDES, Sites, text,
+};
 use crate::scenario::Failure;
 use crate::world::{DiskFaults, FaultAction};
 
@@ -37,13 +39,16 @@ impl Operator<'_> {
         }
         (sites.change_members(primary, MirrorRequest::RemoveMembers, member)).await?;
         // The secondary then meets a new member with the old one's number and name.
-        let is_added_at_once = self.random.chance(1, 3);
-        if is_added_at_once {
-            (sites.change_members(primary, MirrorRequest::AddMembers, member)).await?;
-        }
+        let is_added_at_once = self.random.chance(1, 3)
+            && (sites.change_members(primary, MirrorRequest::AddMembers, member)).await?;
         let is_released = |it: &MirrorRecord| it.members.iter().all(|it| it.disk != standby);
         sites.wait(secondary, "the removal", is_released).await?;
         sites.check_released(secondary, member, "").await?;
+        if is_added_at_once {
+            // The old copy has the name. The other members must go on without the new one.
+            sites.catch_up_in(primary, MirrorState::Incomplete).await?;
+            sites.mark(LEFT_OUT_MEMBER);
+        }
         sites.delete_copy(secondary, member, standby).await?;
         if sites.plan.undeletes {
             let suffix = format!("-undeleted{}", sites.number());
@@ -62,7 +67,7 @@ impl Operator<'_> {
             }
             Box::pin(self.force()).await?;
         }
-        let is_copied = |it: &MirrorRecord| has(it, member) && it.uncopied_members().is_empty();
+        let is_copied = |it: &MirrorRecord| has(it, member) && it.is_complete();
         sites
             .wait(1 - self.primary, "the new member", is_copied)
             .await?;
@@ -146,10 +151,19 @@ impl Operator<'_> {
 impl Sites {
     /// Waits until the secondary has a point from after now, and returns its record.
     async fn catch_up(&self, primary: usize) -> Result<MirrorRecord, Failure> {
+        self.catch_up_in(primary, MirrorState::Mirroring).await
+    }
+
+    /// As [`Sites::catch_up`], for a secondary that must be in `state` then.
+    async fn catch_up_in(
+        &self,
+        primary: usize,
+        state: MirrorState,
+    ) -> Result<MirrorRecord, Failure> {
         let began_ns = self.world.now_ns();
         let caught_up = || async move {
             let (report, horizon_ns) = self.show_horizon(1 - primary).await?;
-            let is_steady = report.record.state() == MirrorState::Mirroring;
+            let is_steady = report.record.state() == state;
             let is_current = is_steady && horizon_ns > began_ns;
             is_current
                 .then_some(report.record)
@@ -165,13 +179,14 @@ impl Sites {
         });
     }
 
-    /// Repeats the addition or removal of `member` until it has taken effect.
+    /// Repeats the addition or removal of `member` until it has taken effect. Returns `false` if an
+    /// addition is refused because the secondary has a disk of that name.
     async fn change_members(
         &self,
         side: usize,
         request: fn(MemberChange) -> MirrorRequest,
         member: Member,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
         let (what, nonce) = (
             format!("changing the member {} in {}", member.name(), SIDES[side]),
             self.number(),
@@ -180,10 +195,13 @@ impl Sites {
         let attempt = || async move {
             let seen = self.show(side).await?.record;
             if seen.nonce == nonce {
-                return Ok(());
+                return Ok(true);
             }
             let change = MemberChange::new(&seen, nonce, vec![member.name()]);
-            self.ask_mirrors(side, request(change)).await.map(drop)
+            match self.ask_mirrors(side, request(change)).await {
+                Err(refusal) if refusal.contains("cannot be added") => Ok(false),
+                answer => answer.map(|_| true),
+            }
         };
         self.until(&what, attempt).await
     }

@@ -90,7 +90,10 @@ pub(super) fn failover(record: &MirrorRecord) -> Option<String> {
     };
     let peer = Side::peer(record).filter(Side::is_serving)?;
     let (demote, promote) = (peer.at_place("demote", ""), own.at_place("promote", ""));
-    let run = run_with_peer(record);
+    let run = match record.left_out_names().join(", ") {
+        names if names.is_empty() => run_with_peer(record),
+        names => format!("when this cluster has a copy of {names}, run"),
+    };
     Some(format!(
         "{run} {demote} and then {promote}; if {name} is lost, run {force}"
     ))

@@ -110,7 +110,13 @@ fn late(mirror: &Mirror) -> Option<Alert> {
 }
 
 fn partial(mirror: &Mirror) -> Option<Alert> {
-    let (name, cause) = (&mirror.name, mirror.warning.as_ref()?);
+    let names = mirror.left_out_disks.join(", ");
+    let left_out = (!names.is_empty()).then(|| format!("the copy lacks {names}"));
+    let causes = left_out.into_iter().chain(mirror.warning.clone());
+    let (name, cause) = (
+        &mirror.name,
+        causes.reduce(|one, other| format!("{one}; {other}"))?,
+    );
     let text = format!("{cause}; see `hedgerow mirror show {name}`");
     Some(warning(mirror, AlertKind::MirrorUnprotected, &text))
 }

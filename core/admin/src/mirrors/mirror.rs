@@ -4,16 +4,14 @@
 
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{
-    Extensions, MirrorFault, MirrorRecord, MirrorReport, MirrorRole, MirrorState, Mirrored,
-    RoundTotals, TAG_MIRRORED, decode,
+    Extensions, MIRROR_WARNING_PREFIX, MirrorFault, MirrorRecord, MirrorReport, MirrorRole,
+    MirrorState, Mirrored, RoundTotals, TAG_MIRRORED, decode,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::advice::{advice, failover, full_resync};
 
-/// Starts the text of a fault that stops no round. Earlier releases show such a fault as an error.
-pub const MIRROR_WARNING_PREFIX: &str = "warning: ";
 /// Longer than an election, or the move of a driver to another node.
 pub(super) const GRACE_SECONDS: u64 = 60;
 
@@ -72,8 +70,9 @@ pub struct Mirror {
     pub role: &'static str,
     /// The peer's role when it last answered.
     pub peer_role: Option<&'static str>,
-    /// By the peer's last answer: `full-copy`, `mirroring`, `demoting`, `ready-to-promote`,
-    /// `promoting`, `split-brain`, `needs-resync`, `no-primary`, `unconfirmed` or `orphaned`.
+    /// By the peer's last answer: `full-copy`, `mirroring`, `incomplete`, `demoting`,
+    /// `ready-to-promote`, `promoting`, `split-brain`, `needs-resync`, `no-primary`, `unconfirmed`
+    /// or `orphaned`.
     pub state: &'static str,
     /// Whether this cluster serves the disks.
     pub serving: bool,
@@ -83,8 +82,11 @@ pub struct Mirror {
     pub peer_epoch: Option<u64>,
     /// The names of its disks, shares and buckets in this cluster.
     pub disks: Vec<String>,
-    /// Those that were added after `point`. A forced failover lacks them.
+    /// Those that have no finished copy in `point`. A forced failover lacks them.
     pub uncopied_disks: Vec<String>,
+    /// The primary's names of those that the secondary could not copy, and has left out so that the
+    /// others go on. `error` says why. A forced failover lacks them, and a planned one waits.
+    pub left_out_disks: Vec<String>,
     /// The interval between points.
     pub every_seconds: u64,
     /// The snapshot name of the newest point that the secondary is known to have finished.
@@ -158,6 +160,7 @@ impl From<&MirrorReport> for Mirror {
             peer_epoch: peer.map(|it| it.epoch),
             disks: record.members.iter().map(|it| it.name.clone()).collect(),
             uncopied_disks: (record.uncopied_members().into_iter().map(|it| it.name)).collect(),
+            left_out_disks: record.left_out_names(),
             every_seconds,
             point: record.safe_point().map(|it| it.name.clone()),
             lag_seconds,
@@ -221,6 +224,9 @@ pub(super) fn failure(record: &MirrorRecord) -> Option<String> {
     if let Some(fault) = own_failure(record) {
         return Some(fault.message.clone());
     }
+    if let Some(causes) = record.left_out().causes() {
+        return Some(causes);
+    }
     let observed = &record.observed;
     let peer = (observed.peer.as_ref()).filter(|_| observed.link_fault.is_none())?;
     let error = (peer.error.as_ref()).filter(|it| !it.starts_with(MIRROR_WARNING_PREFIX))?;
@@ -250,6 +256,7 @@ const fn state_name(state: MirrorState) -> &'static str {
     match state {
         MirrorState::FullCopy => "full-copy",
         MirrorState::Mirroring => "mirroring",
+        MirrorState::Incomplete => "incomplete",
         MirrorState::Demoting => "demoting",
         MirrorState::ReadyToPromote => "ready-to-promote",
         MirrorState::Promoting => "promoting",

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use self::alerts::mirror_alerts;
-pub use self::mirror::{DiskMirror, MIRROR_WARNING_PREFIX, Mirror, MirrorTransfer};
+pub use self::mirror::{DiskMirror, Mirror, MirrorTransfer};
 pub use self::waiting::MirrorGoal;
 use crate::{AdminClient, AdminError, ErrorCode};
 

@@ -39,10 +39,12 @@ pub enum MirrorGoal {
     Serving,
     /// This cluster has a new point after a resync.
     Resynced,
-    /// The peer has a point with the present members.
+    /// The peer has a point with all of the present members.
     MembersCopied,
     /// The same, or an error is known, or a few seconds have passed.
     MembersAccepted,
+    /// The peer has a point from after the last change of members.
+    MembersReleased,
 }
 
 impl MirrorGoal {
@@ -64,8 +66,11 @@ impl MirrorGoal {
                 MirrorRole::Demoted(Some(_)) | MirrorRole::Secondary(_)
             ),
             Self::Serving => record.is_serving(),
-            Self::MembersCopied => {
+            Self::MembersReleased => {
                 (record.safe_point()).is_some_and(|it| !first.has_changed_since(it))
+            }
+            Self::MembersCopied => {
+                Self::MembersReleased.is_reached(first, mirror, waited) && record.is_complete()
             }
             Self::MembersAccepted => {
                 let is_copied = Self::MembersCopied.is_reached(first, mirror, waited);
@@ -82,7 +87,7 @@ impl MirrorGoal {
             (Self::Serving, Secondary(None)) => Some(
                 "the handover was withdrawn, because the peer no longer offers its final point",
             ),
-            (Self::Copied | Self::MembersCopied, Secondary(_))
+            (Self::Copied | Self::MembersCopied | Self::MembersReleased, Secondary(_))
             | (Self::Demoted, Primary)
             | (Self::Resynced, Primary | Promoting | Demoted(_)) => Some("its role has changed"),
             _ => None,
@@ -205,8 +210,18 @@ impl AdminClient {
                 let text = format!("mirror {}: {obstacle}", first.name);
                 return Err(AdminError::new(ErrorCode::Changed, text));
             }
-            if goal.is_reached(&first, &watch.mirror, self.env.now().since(began)) {
+            let waited = self.env.now().since(began);
+            if goal.is_reached(&first, &watch.mirror, waited) {
                 return Ok(watch.mirror);
+            }
+            // The points of the other members are no progress for a member that is left out.
+            let is_left_out =
+                goal == MirrorGoal::MembersCopied && !watch.mirror.left_out_disks.is_empty();
+            if let Some(cause) = &watch.mirror.error
+                && is_left_out
+                && waited >= FAULT_TIMEOUT
+            {
+                return Err(watch.give_up(cause));
             }
             progress(&watch.mirror);
             self.poll_mirror(&mut watch).await?;

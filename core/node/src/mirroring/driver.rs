@@ -9,14 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
-use hedgerow_admin::MIRROR_WARNING_PREFIX;
 use hedgerow_env::{Backoff, BoxFuture, Env, Instant, WallTime, event};
 use hedgerow_mirror::{Duty, PeerAnswer, duty, round_to_resume};
 use hedgerow_protocol::{
     Digest, GROUP_DISKS_MAX, LEVEL_MIRRORS, Liveness, MIRROR_ERROR_BYTES_MAX, MIRROR_POINTS_MAX,
-    MIRRORS_MAX, MirrorCommand, MirrorFault, MirrorId, MirrorObservation, MirrorPull, MirrorPulled,
-    MirrorRecord, MirrorStep, MirrorSummary, NewMirror, NodeRecord, NodeReply, NodeRequest,
-    PointId, RefusalKind, Roles, TAG_FOLLOWS_MEMBERS, digest, encode,
+    MIRROR_WARNING_PREFIX, MIRRORS_MAX, MirrorCommand, MirrorFault, MirrorId, MirrorObservation,
+    MirrorPull, MirrorPulled, MirrorRecord, MirrorStep, MirrorSummary, NewMirror, NodeRecord,
+    NodeReply, NodeRequest, PointId, RefusalKind, Roles, TAG_FOLLOWS_MEMBERS, digest, encode,
 };
 use tokio::sync::{Notify, oneshot};
 
@@ -147,7 +146,7 @@ impl MirrorDriver {
 }
 
 /// `text` may come from the peer, and is shown in terminals and logs.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     text[..text.floor_char_boundary(MIRROR_ERROR_BYTES_MAX)].replace(char::is_control, " ")
 }
 

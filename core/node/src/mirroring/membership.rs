@@ -1,11 +1,43 @@
-//! Gives a secondary the members of the point that it is to copy.
+//! Gives a secondary the members of the point that it is to copy, and leaves out those that it
+//! cannot have.
+//!
+//! Invariant: a round begins only when each member of its point has a standby or is recorded as
+//! left out.
 
-use hedgerow_mirror::MemberDifference;
-use hedgerow_protocol::{MemberIdentity, MemberShape, MirrorRecord, MirrorStep, PointId};
+use futures_util::FutureExt as _;
+use hedgerow_env::{VirtualDiskId, WallTime, event};
+use hedgerow_mirror::{
+    NO_ROOM, also_leaving_out, first_copy_to_give_up, is_failure_lasting, member_difference,
+};
+use hedgerow_protocol::{
+    GROUP_DISKS_MAX, LEVEL_SAFE_DEFAULTS, LeftOut, LeftOutMember, MemberIdentity, MemberShape,
+    MirrorRecord, MirrorRound, MirrorStep, PointId, RefusalKind,
+};
 
+use super::driver::printable;
 use super::link::Link;
-use super::replies::failed;
+use super::replies::{failed, malformed_reply};
 use crate::control::AdminError;
+
+/// How far [`follow`] has come.
+pub(super) enum Following {
+    /// The record has changed, and has to be read again.
+    Stepped,
+    /// A round may begin with these members, each of which carries its identity.
+    Ready(Vec<MemberShape>),
+}
+
+fn can_leave_out(link: &Link) -> bool {
+    link.driver.groups.directory().view().state.feature_level >= LEVEL_SAFE_DEFAULTS
+}
+
+fn now(link: &Link) -> WallTime {
+    link.driver.env.cluster_time().earliest
+}
+
+const fn is_outdated(error: &AdminError) -> bool {
+    matches!(error, AdminError::Refused(RefusalKind::CHANGED, _))
+}
 
 /// Gives a secondary without disks the members of `point`.
 pub(super) async fn create_disks(
@@ -23,35 +55,186 @@ pub(super) async fn create_disks(
              another name (CLI: --name)"
         )));
     }
-    let added = driver
-        .control
-        .create_standbys(mirror, &shapes, (0..shapes.len()).collect())
-        .await?;
-    let is_original =
-        |(at, it): (usize, &(_, MemberIdentity))| it.1 == MemberIdentity::original(at);
-    // Every feature level has `Adopt`.
-    let step = match added.iter().enumerate().all(is_original) {
-        true => MirrorStep::Adopt(added.into_iter().map(|(disk, _)| disk).collect()),
-        false => MirrorStep::AddMembers(added),
-    };
-    driver.control.mirror_step(mirror, step).await
+    follow(link, mirror, shapes, false).boxed().await.map(drop)
 }
 
-/// Takes one step towards the members that `shapes` describe.
+/// Takes one step towards the members that `shapes` describe. No member joins a round that
+/// `is_resuming`, since that round would have to start over.
 pub(super) async fn follow(
     link: &Link,
     mirror: &MirrorRecord,
-    shapes: &[MemberShape],
-    difference: MemberDifference,
-) -> Result<(), AdminError> {
-    let step = match difference.removed.is_empty() {
-        true => MirrorStep::AddMembers(
-            link.driver
-                .control
-                .create_standbys(mirror, shapes, difference.added)
-                .await?,
-        ),
-        false => MirrorStep::RemoveMembers(difference.removed),
+    shapes: Vec<MemberShape>,
+    is_resuming: bool,
+) -> Result<Following, AdminError> {
+    if shapes.len() > GROUP_DISKS_MAX {
+        return Err(malformed_reply());
+    }
+    let (control, before) = (&link.driver.control, mirror.left_out());
+    let difference = member_difference(mirror, &shapes);
+    let (removed, missing) = difference.map_or_else(Default::default, |it| (it.removed, it.added));
+    if !removed.is_empty() {
+        let step = MirrorStep::RemoveMembers(removed);
+        control.mirror_step(mirror, step).await?;
+        return Ok(Following::Stepped);
+    }
+    let listed = |at: usize| before.get(shapes[at].identity(at));
+    let is_waiting =
+        |at: usize| listed(at).is_some_and(|it| is_resuming || it.retry_at > now(link));
+    let mut due = missing.clone();
+    due.retain(|at| mirror.members.is_empty() || !is_waiting(*at));
+    let Some(refused) = add(link, mirror, &shapes, &due).boxed().await? else {
+        return Ok(Following::Stepped);
     };
-    link.driver.control.mirror_step(mirror, step).await
+    let left_out = shapes.iter().enumerate().filter_map(|(at, shape)| {
+        if let Some((_, error)) = refused.iter().find(|it| it.0 == at) {
+            return Some(LeftOutMember {
+                identity: shape.identity(at),
+                name: printable(&shape.name),
+                cause: printable(error.text()),
+                retry_at: WallTime(0),
+            });
+        }
+        let mut member = listed(at)?.clone();
+        if !missing.contains(&at) {
+            member.cause.clear();
+        }
+        Some(member)
+    });
+    let left_out = LeftOut::new(left_out.collect());
+    if left_out != before {
+        let has_same_members = left_out.has_members_of(&before);
+        leave_out(link, mirror, left_out, None).await?;
+        // A cause whose wording changes with every attempt must not keep the round from beginning.
+        if !has_same_members {
+            return Ok(Following::Stepped);
+        }
+    }
+    Ok(Following::Ready(without(shapes, &missing)))
+}
+
+/// The `shapes` that are not at the `missing` positions.
+fn without(shapes: Vec<MemberShape>, missing: &[usize]) -> Vec<MemberShape> {
+    let mut kept = Vec::new();
+    for (at, mut shape) in shapes.into_iter().enumerate() {
+        if !missing.contains(&at) {
+            shape.set_identity(kept.len(), shape.identity(at));
+            kept.push(shape);
+        }
+    }
+    kept
+}
+
+/// Adds those of the members at `positions` whose standbys can be created. If there is none,
+/// returns the positions to leave out, each with its cause.
+async fn add(
+    link: &Link,
+    mirror: &MirrorRecord,
+    shapes: &[MemberShape],
+    positions: &[usize],
+) -> Result<Option<Vec<(usize, AdminError)>>, AdminError> {
+    let (control, listed) = (&link.driver.control, mirror.left_out());
+    let may_leave_out = |at: usize, error: &AdminError| {
+        let is_lasting = matches!(error, AdminError::Refused(..))
+            || listed.get(shapes[at].identity(at)).is_some()
+            || is_failure_lasting(mirror, now(link));
+        can_leave_out(link) && is_lasting && !is_outdated(error)
+    };
+    let (mut created, mut refused) = (Vec::new(), Vec::new());
+    let together = if can_leave_out(link) { 1 } else { shapes.len() };
+    for batch in positions.chunks(together.max(1)) {
+        match control.create_standbys(mirror, shapes, batch.into()).await {
+            Ok(standbys) => created.extend(standbys),
+            Err(error) if may_leave_out(batch[0], &error) => refused.push((batch[0], error)),
+            Err(error) => return Err(error),
+        }
+    }
+    if created.is_empty() {
+        // Without any member there is nothing to go on with.
+        if mirror.members.is_empty() && !refused.is_empty() {
+            return Err(refused.swap_remove(0).1);
+        }
+        return Ok(Some(refused));
+    }
+    match control.mirror_step(mirror, addition(mirror, created)).await {
+        Ok(()) => Ok(None),
+        // The cluster mirrors as many disks as it can.
+        Err(AdminError::Refused(kind @ RefusalKind::QUOTA_EXCEEDED, text))
+            if can_leave_out(link) && !mirror.members.is_empty() =>
+        {
+            let refusal = |at: &usize| (*at, AdminError::Refused(kind, text.clone()));
+            Ok(Some(positions.iter().map(refusal).collect()))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn addition(mirror: &MirrorRecord, added: Vec<(VirtualDiskId, MemberIdentity)>) -> MirrorStep {
+    let is_original =
+        |(at, it): (usize, &(_, MemberIdentity))| it.1 == MemberIdentity::original(at);
+    // Every feature level has `Adopt`.
+    match mirror.members.is_empty() && added.iter().enumerate().all(is_original) {
+        true => MirrorStep::Adopt(added.into_iter().map(|(disk, _)| disk).collect()),
+        false => MirrorStep::AddMembers(added),
+    }
+}
+
+async fn leave_out(
+    link: &Link,
+    mirror: &MirrorRecord,
+    left_out: LeftOut,
+    standby: Option<VirtualDiskId>,
+) -> Result<(), AdminError> {
+    let is_new = standby.is_some() || !left_out.has_members_of(&mirror.left_out());
+    let (name, causes) = (&mirror.name, left_out.causes().filter(|_| is_new));
+    let step = MirrorStep::LeaveOut(left_out, standby);
+    link.driver.control.mirror_step(mirror, step).await?;
+    if let Some(causes) = causes {
+        event!(link.driver.env, Warn, "node", "mirror {name}: {causes}");
+    }
+    Ok(())
+}
+
+/// Handles a run that has failed at `disk`, and has left `round` behind. `names` are the primary's
+/// for [`MirrorRecord::members`]. Succeeds if the next run goes on without one member.
+pub(super) async fn pass_over(
+    link: &Link,
+    (mirror, names): (&MirrorRecord, &[String]),
+    round: &MirrorRound,
+    (disk, error): (VirtualDiskId, AdminError),
+) -> Result<(), AdminError> {
+    if is_outdated(&error) {
+        return Err(error);
+    }
+    let name_of = |disk| {
+        let mut named = mirror.members.iter().zip(names);
+        (named.find(|(member, _)| member.disk == disk)).map_or(String::new(), |it| printable(it.1))
+    };
+    let (cause, now) = (error.text(), now(link));
+    let given_up = first_copy_to_give_up(mirror, round, (disk, cause), now);
+    if let Some((entry, retry_at)) = given_up.filter(|_| can_leave_out(link)) {
+        let standby = entry.member.disk;
+        let member = LeftOutMember {
+            identity: entry.identity,
+            name: name_of(standby),
+            cause: printable(&format!(
+                "its first copy was given up, and starts again at {retry_at}: {cause}"
+            )),
+            retry_at,
+        };
+        return leave_out(
+            link,
+            mirror,
+            also_leaving_out(mirror, member),
+            Some(standby),
+        )
+        .await;
+    }
+    if mirror.members.len() < 2 || cause.starts_with(NO_ROOM) || !is_failure_lasting(mirror, now) {
+        return Err(error);
+    }
+    let (name, disk) = (&mirror.name, name_of(disk));
+    Err(failed(format!(
+        "{cause}. The other disks wait for {disk}; to copy them without it, remove it from the \
+         mirror at the primary (CLI: `hedgerow mirror remove {name} {disk}`)"
+    )))
 }

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_admin::MIRROR_WARNING_PREFIX;
 use hedgerow_env::Instant;
 use hedgerow_namespace::sse::{self, Sse};
 use hedgerow_protocol::{
-    MemberKind, MirrorId, MirrorMember, MirrorRecord, PointId, ReadSource, RowAnswer, RowRead,
+    MIRROR_WARNING_PREFIX, MemberKind, MirrorId, MirrorMember, MirrorRecord, PointId, ReadSource,
+    RowAnswer, RowRead,
 };
 use tokio::sync::oneshot;
 

@@ -124,6 +124,10 @@ pub(super) async fn balance_of(
         };
         let entry = entries.iter().find(|entry| entry.identity == identity);
         let base = base.filter(|base| entry.is_some_and(|it| it.is_in(base)));
+        // The member is left out, or has this point already.
+        if entry.is_none() || base.is_some_and(|base| base.id == point) {
+            continue;
+        }
         let mut offset = first_data_byte(shape.kind, shape.container_bytes);
         while offset < shape.size_bytes {
             let request = MirrorPull::Changes(source, base.map(|it| it.id), offset);

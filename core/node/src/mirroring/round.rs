@@ -13,10 +13,8 @@ use futures_util::future::select;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BoxFuture, Instant, WallTime, event};
-use hedgerow_mirror::{
-    Batch, BlockCopy, NO_ROOM, advice_on_room, member_difference, round_to_resume, unpack,
-};
+use hedgerow_env::{BoxFuture, Instant, VirtualDiskId, WallTime, event};
+use hedgerow_mirror::{Batch, BlockCopy, NO_ROOM, advice_on_room, round_to_resume, unpack};
 use hedgerow_protocol::{
     DamagedBytes, MIRROR_RANGES_MAX, MemberKind, MemberPosition, MirrorCursor, MirrorMember,
     MirrorPoint, MirrorPull, MirrorPulled, MirrorRecord, MirrorRound, MirrorStep, PARTITIONS_MAX,
@@ -25,10 +23,11 @@ use hedgerow_protocol::{
 use hedgerow_proxy::{IoError, StandbyWriter};
 
 use super::link::Link;
+use super::membership::{self, Following};
 use super::replies::{around, failed, malformed_reply, unreadable_in};
 use super::room::{RoomReservation, balance_of};
 use super::source::snapshot_of;
-use super::{MirrorDriver, membership, rows};
+use super::{MirrorDriver, rows};
 use crate::control::AdminError;
 
 /// At most this much work is repeated after a crash.
@@ -58,18 +57,23 @@ pub(super) async fn copy(
     let driver = &link.driver;
     let (began, asked) = (driver.env.now(), driver.env.cluster_time().earliest);
     let description = link.describe(mirror.id, point).await?;
-    if let Some(difference) = member_difference(mirror, &description.members) {
-        let following = membership::follow(link, mirror, &description.members, difference);
-        return match following.boxed().await {
-            // The revert of a resync is still running.
-            Err(AdminError::Refused(RefusalKind::IN_USE, text)) if text.contains("reverted") => {
-                driver.env.sleep(WATCH_EVERY).await;
-                Ok(())
-            }
-            followed => followed,
-        };
-    }
     let open = round_to_resume(mirror, point).filter(|open| open.point == point);
+    let following = membership::follow(link, mirror, description.members, open.is_some());
+    let shapes = match following.boxed().await {
+        Ok(Following::Ready(shapes)) => shapes,
+        // The revert of a resync is still running.
+        Err(AdminError::Refused(RefusalKind::IN_USE, text)) if text.contains("reverted") => {
+            driver.env.sleep(WATCH_EVERY).await;
+            return Ok(());
+        }
+        stepped => return stepped.map(drop),
+    };
+    if base == Some(point) && open.is_none() && mirror.uncopied_members().is_empty() {
+        // The driver backs off, and reports no fault for this.
+        let text = "the members that are left out still cannot be copied".into();
+        return Err(AdminError::Refused(RefusalKind::CHANGED, text));
+    }
+    let names = Vec::from_iter(shapes.iter().map(|shape| shape.name.clone()));
     let round = open.cloned().unwrap_or_else(|| MirrorRound {
         point,
         base,
@@ -79,7 +83,7 @@ pub(super) async fn copy(
     let number = mirror.run + 1;
     let begin = driver
         .control
-        .begin_round(mirror, (number, round.clone()), description.members);
+        .begin_round(mirror, (number, round.clone()), shapes);
     match begin.boxed().await {
         // The revert of a resync is still running.
         Err(AdminError::Refused(RefusalKind::IN_USE, _)) => {
@@ -94,15 +98,19 @@ pub(super) async fn copy(
         number,
         round,
         saved_at: began,
+        at_work: None,
     };
     let superseded = pin!(superseded(driver, mirror, number));
-    (select(run.copy_or_explain().boxed(), superseded).await)
-        .factor_first()
-        .0?;
-    driver
-        .control
-        .finish_round(mirror, number, run.round.as_of)
-        .await
+    let copying = select(run.copy_or_explain().boxed(), superseded);
+    let copied = copying.await.factor_first().0;
+    match (copied, run.at_work) {
+        (Ok(()), _) => (driver.control.finish_round(mirror, number, run.round.as_of)).await,
+        (Err(error), Some(disk)) => {
+            let passing = membership::pass_over(link, (mirror, &names), &run.round, (disk, error));
+            passing.boxed().await
+        }
+        (failure, None) => failure,
+    }
 }
 
 /// Fails as soon as `run` may no longer write.
@@ -183,6 +191,8 @@ struct RoundRun<'a> {
     number: u64,
     round: MirrorRound,
     saved_at: Instant,
+    /// The standby to which a failure is due.
+    at_work: Option<VirtualDiskId>,
 }
 
 impl RoundRun<'_> {
@@ -241,7 +251,9 @@ impl RoundRun<'_> {
         )))
     }
 
-    async fn writer(&self, member: &MirrorMember) -> Result<StandbyWriter, AdminError> {
+    /// Turns to `member`.
+    async fn writer(&mut self, member: &MirrorMember) -> Result<StandbyWriter, AdminError> {
+        self.at_work = Some(member.disk);
         let (driver, name) = (&self.link.driver, &member.name);
         let proxy = driver.proxy.as_ref().expect("only proxies drive mirrors");
         let writer = proxy.standby_writer((member.disk, name.clone()), self.number);
@@ -278,6 +290,7 @@ impl RoundRun<'_> {
                 position: MemberPosition::Start,
             };
         }
+        self.at_work = None;
         self.checkpoint().await
     }
 
@@ -289,6 +302,10 @@ impl RoundRun<'_> {
         let record = writer.disk().record();
         let first = first_data_byte(member.kind, record.container_bytes);
         let base = self.base_of(member).map(|point| point.id);
+        if base == Some(self.round.point) {
+            // The round only adds the members that were left out of this point.
+            return Ok(());
+        }
         loop {
             let next = match self.round.cursor.position.clone() {
                 MemberPosition::Start => {

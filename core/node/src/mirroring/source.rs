@@ -12,8 +12,9 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use hedgerow_mirror::pack;
 use hedgerow_protocol::{
     LEVEL_MIRROR_MEMBERS, MIRROR_RANGES_MAX, MIRROR_READ_BYTES_MAX, MirrorId, MirrorMember,
-    MirrorPoint, MirrorPull, MirrorPulled, MirrorRecord, MirrorSummary, PointDescription, PointId,
-    PointMember, RefusalKind, SnapshotRef, SnapshotReply, TAG_FOLLOWS_MEMBERS, digest, encode,
+    MirrorPoint, MirrorPull, MirrorPulled, MirrorRecord, MirrorRole, MirrorSummary,
+    PointDescription, PointId, PointMember, RefusalKind, SnapshotRef, SnapshotReply,
+    TAG_FOLLOWS_MEMBERS, digest, encode,
 };
 use hedgerow_proxy::{SnapshotReadError, SnapshotReader};
 
@@ -90,6 +91,7 @@ impl MirrorDriver {
                 let failure = |error| unreadable(&point, first.map_or(0, |it| it.start), &error);
                 found.map(MirrorPulled::Unreadable).map_err(failure)
             },
+            MirrorPull::NameTaken(mirror, name) => self.name_taken(peer, mirror, &name).await,
             MirrorPull::Rows { source, base, partition, from, page_bytes } => {
                 let _memory = self.memory.sending.acquire().await;
                 self.rows_of_point(peer, (source, base), (partition, from), page_bytes).await
@@ -116,6 +118,22 @@ impl MirrorDriver {
             .await?
             .filter(|mirror| mirror.peer == peer);
         mirror.ok_or_else(not_found)
+    }
+
+    /// A present member is not in the way: its removal may delete it.
+    async fn name_taken(
+        &self,
+        peer: &str,
+        mirror: MirrorId,
+        name: &str,
+    ) -> Result<MirrorPulled, AdminError> {
+        let mirror = self.mirror_for(peer, mirror).await?;
+        let name = self.control.paired_peer(peer).await?.prefix + name;
+        let is_asked_by_primary = matches!(mirror.role, MirrorRole::Secondary(_));
+        let is_taken = is_asked_by_primary
+            && mirror.members.iter().all(|member| member.name != name)
+            && self.control.disk_source(&name).await.is_ok();
+        Ok(MirrorPulled::NameTaken(is_taken.then_some(name)))
     }
 
     /// The member, and its snapshots in the point and in the base.

@@ -11,10 +11,12 @@ use futures_util::future::{try_join, try_join_all};
 use hedgerow_env::Instant;
 use hedgerow_mirror::{BlockCopy, differing_rows, union_of};
 use hedgerow_protocol::{
-    MIRROR_RANGES_MAX, MemberPosition, MirrorComparison, MirrorCursor, MirrorMember, MirrorPull,
-    MirrorPulled, MirrorRecord, PeerRecord, PointDescription, PointId, PointMember, RefusalKind,
+    GROUP_DISKS_MAX, MIRROR_RANGES_MAX, MemberPosition, MirrorComparison, MirrorCursor,
+    MirrorMember, MirrorPull, MirrorPulled, MirrorRecord, MirrorRole, PeerRecord, PointDescription,
+    PointId, PointMember, RefusalKind,
 };
 
+use super::driver::printable;
 use super::replies::{around, failed, malformed_reply, unreadable_in};
 use super::round::{ROW_PAGE_BYTES, rows_in};
 use super::{MirrorDriver, rows};
@@ -94,6 +96,22 @@ impl Verification<'_> {
         Ok(try_join(own, other).await?.into())
     }
 
+    /// Names the members of the primary's point that the secondary's `copy` of it lacks.
+    fn note_left_out(&mut self, original: &PointDescription, copy: &PointDescription) {
+        let copied = Vec::from_iter(
+            copy.members
+                .iter()
+                .enumerate()
+                .map(|(at, it)| it.identity(at)),
+        );
+        for (at, shape) in original.members.iter().enumerate().take(GROUP_DISKS_MAX) {
+            if !copied.contains(&shape.identity(at)) {
+                let text = format!("{} is left out of the copy", printable(&shape.name));
+                self.found.differences.push(text);
+            }
+        }
+    }
+
     async fn compare(&mut self) -> Result<(), AdminError> {
         let mirror = self.mirror;
         let described = self
@@ -102,6 +120,12 @@ impl Verification<'_> {
         let [MirrorPulled::Point(own), MirrorPulled::Point(other)] = described else {
             return Err(malformed_reply());
         };
+        if self.cursor == MirrorCursor::default() {
+            match mirror.role {
+                MirrorRole::Secondary(_) => self.note_left_out(&other, &own),
+                _ => self.note_left_out(&own, &other),
+            }
+        }
         while let Some(entry) = mirror.entry_from(self.cursor.member) {
             let (member, number) = (&entry.member, entry.identity.number);
             if number != self.cursor.member {

@@ -22,13 +22,13 @@ fn noise(seed: u8) -> Vec<u8> {
     (0..32_768).flat_map(block).collect()
 }
 
-async fn write(at: &Machine, name: &str, seed: u8) {
+pub(super) async fn write(at: &Machine, name: &str, seed: u8) {
     let (admin, data) = (at.admin(), noise(seed).into());
     let disk = admin.find_disk(name).await.unwrap();
     admin.write_disk(&disk, 0, data).await.unwrap();
 }
 
-async fn holds(at: &Machine, name: &str, seed: u8) -> bool {
+pub(super) async fn holds(at: &Machine, name: &str, seed: u8) -> bool {
     let proxy = at.node.proxy().unwrap();
     let disk = proxy.attach(name).await.unwrap();
     let data = disk.read(0, NOISE_BYTES).await.unwrap();
@@ -36,8 +36,8 @@ async fn holds(at: &Machine, name: &str, seed: u8) -> bool {
     data == noise(seed)
 }
 
-/// `ams` has the disks `db`, `log` and `new`, and has mirrored the first two as `db`.
-async fn paired() -> (Cluster, Machine, Machine) {
+/// `ams` has the disks `db`, `log` and `new`.
+pub(super) async fn unmirrored() -> (Cluster, Machine, Machine) {
     let (world, ams, fra) = two(Cluster::large()).await;
     let token = invite(&ams, "fra", None).await;
     add(&fra, &token, None).await.unwrap();
@@ -50,6 +50,12 @@ async fn paired() -> (Cluster, Machine, Machine) {
         ams.admin().provision_disk(spec, None).await.unwrap();
         write(&ams, name, 1).await;
     }
+    (world, ams, fra)
+}
+
+/// As [`unmirrored`], but `ams` has mirrored `db` and `log` as `db`.
+pub(super) async fn paired() -> (Cluster, Machine, Machine) {
+    let (world, ams, fra) = unmirrored().await;
     let spec = form(json!({"disks": ["db", "log"], "peer": "fra", "every_seconds": 3600}));
     ams.admin().create_mirror(spec, None).await.unwrap();
     mirror(&ams, |it| it.safe_point().is_some()).await;
@@ -61,16 +67,15 @@ async fn join(at: &Machine, name: &str) -> Result<Mirror, AdminError> {
     at.admin().add_to_mirror(&seen, vec![name.into()]).await
 }
 
-async fn leave(at: &Machine, name: &str) -> Result<Mirror, AdminError> {
+pub(super) async fn leave(at: &Machine, name: &str) -> Result<Mirror, AdminError> {
     let seen = at.admin().show_mirror("db").await?;
     (at.admin().remove_from_mirror(&seen, vec![name.into()])).await
 }
 
-async fn await_members(primary: &Machine) -> Mirror {
+pub(super) async fn await_members(primary: &Machine) -> Mirror {
     let (admin, goal) = (primary.admin(), MirrorGoal::MembersCopied);
     mirror(primary, |it| {
-        it.safe_point()
-            .is_some_and(|point| !it.has_changed_since(point))
+        it.is_complete() && (it.safe_point()).is_some_and(|point| !it.has_changed_since(point))
     })
     .await;
     let seen = admin.show_mirror("db").await.unwrap();
@@ -87,7 +92,7 @@ fn is_copying(record: &MirrorRecord) -> bool {
 
 async fn await_error(at: &Machine, part: &str) {
     mirror(at, |it| {
-        it.observed.fault.iter().any(|it| it.message.contains(part))
+        it.summary().error.is_some_and(|text| text.contains(part))
     })
     .await;
 }
@@ -145,10 +150,27 @@ async fn a_disk_that_is_removed_during_its_round_is_left_at_the_finished_point()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disk_that_is_added_again_waits_for_its_old_copy_to_be_deleted() {
+async fn a_disk_is_not_added_again_while_its_old_copy_is_in_the_way() {
     let (_world, ams, fra) = paired().await;
     leave(&ams, "log").await.unwrap();
+    await_members(&ams).await;
+    let refusal = join(&ams, "log").await.unwrap_err().message;
+    assert!(
+        refusal.contains("At fra, delete or rename log"),
+        "{refusal}"
+    );
+    assert_eq!(ams.admin().show_mirror("db").await.unwrap().disks, ["db"]);
+    let old = fra.admin().show_disk("log").await.unwrap();
+    fra.admin().rename_disk(&old, "old").await.unwrap();
+    join(&ams, "log").await.unwrap();
+    assert_eq!(await_members(&ams).await.disks, ["db", "log"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_is_added_again_at_once_waits_for_its_old_copy_to_be_deleted() {
+    let (_world, ams, fra) = paired().await;
     write(&ams, "log", 2).await;
+    leave(&ams, "log").await.unwrap();
     join(&ams, "log").await.unwrap();
     await_error(&fra, "delete or rename").await;
     assert!(holds(&fra, "log", 1).await);
@@ -158,7 +180,7 @@ async fn a_disk_that_is_added_again_waits_for_its_old_copy_to_be_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unfinished_first_copy_is_deleted_by_a_removal_unless_it_is_protected() {
+async fn an_unfinished_first_copy_is_deleted_by_a_removal_even_if_it_is_protected() {
     let (_world, ams, fra) = paired().await;
     set(&ams.admin(), "new", json!({"protected": true})).await;
     join(&ams, "new").await.unwrap();
@@ -167,8 +189,6 @@ async fn an_unfinished_first_copy_is_deleted_by_a_removal_unless_it_is_protected
     let refusal = leave(&ams, "log").await.unwrap_err().message;
     assert!(refusal.contains("wait until it has new"), "{refusal}");
     leave(&ams, "new").await.unwrap();
-    await_error(&fra, "`hedgerow disk set new --protect false`").await;
-    set(&fra.admin(), "new", json!({"protected": false})).await;
     assert_eq!(await_members(&ams).await.disks, ["log"]);
     assert_eq!(
         code(fra.admin().find_disk("new").await),
@@ -199,7 +219,7 @@ async fn split_during_an_addition() -> (Cluster, Machine, Machine) {
     (world, ams, fra)
 }
 
-async fn follow_peer(loser: &Machine) {
+pub(super) async fn follow_peer(loser: &Machine) {
     change(loser, MirrorAction::Demote).await;
     mirror(loser, |it| {
         it.role == hedgerow_protocol::MirrorRole::Demoted(it.newest())
@@ -236,7 +256,7 @@ async fn the_primary_names_a_disk_that_the_resynced_cluster_had_removed() {
     write(&ams, "log", 2).await;
     follow_peer(&ams).await;
     await_error(&ams, "delete or rename").await;
-    mirror(&fra, |it| it.state() == MirrorState::FullCopy).await;
+    mirror(&fra, |it| it.state() == MirrorState::Incomplete).await;
     let shown = fra.admin().show_mirror("db").await.unwrap();
     assert_eq!(shown.uncopied_disks, ["log"]);
     assert!(holds(&ams, "log", 2).await);

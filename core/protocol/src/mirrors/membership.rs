@@ -260,8 +260,9 @@ impl MemberShape {
 
     /// Sets [`MemberShape::identity`].
     pub fn set_identity(&mut self, position: usize, identity: MemberIdentity) {
-        if identity != MemberIdentity::original(position) {
-            (self.extensions).set(TAG_MEMBER_IDENTITY, encode(&identity).to_vec());
+        match identity == MemberIdentity::original(position) {
+            true => self.extensions.remove(TAG_MEMBER_IDENTITY),
+            false => (self.extensions).set(TAG_MEMBER_IDENTITY, encode(&identity).to_vec()),
         }
     }
 }

@@ -2,6 +2,7 @@
 //! the protocol.
 
 mod admin;
+mod left_out;
 mod membership;
 mod record;
 mod root;
@@ -10,6 +11,7 @@ mod status;
 mod transfer;
 
 pub use admin::*;
+pub use left_out::*;
 pub use membership::*;
 pub use record::*;
 pub use root::*;

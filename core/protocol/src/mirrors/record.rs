@@ -18,6 +18,8 @@ pub const MIRROR_POINTS_MAX: usize = 32;
 pub const MIRROR_EVERY_MS: std::ops::RangeInclusive<u64> = 1000..=30 * 86_400_000;
 /// Longest text of an error that a mirror's record keeps, in bytes.
 pub const MIRROR_ERROR_BYTES_MAX: usize = 768;
+/// Starts the text of a fault that stops no round. Earlier releases show such a fault as an error.
+pub const MIRROR_WARNING_PREFIX: &str = "warning: ";
 /// The option of a mirrored disk, and the field of its [`Lineage`]: the envelope [`Mirrored`].
 pub const TAG_MIRRORED: u16 = 200;
 /// The field of a [`SnapshotRecord`], without a value, that exempts a point from quotas.
@@ -242,7 +244,7 @@ pub struct MirrorRecord {
     pub diverged: Option<String>,
     /// What the driver has found.
     pub observed: MirrorObservation,
-    /// Later fields: [`crate::TAG_MEMBERSHIP`].
+    /// Later fields: [`crate::TAG_MEMBERSHIP`], [`crate::TAG_LEFT_OUT`].
     pub extensions: Extensions,
 }
 
@@ -274,7 +276,10 @@ impl MirrorRecord {
     /// What the peer is told.
     #[must_use]
     pub fn summary(&self) -> MirrorSummary {
-        let fault = self.observed.link_fault.as_ref();
+        let fault = (self.observed.link_fault.as_ref()).or(self.observed.fault.as_ref());
+        let fault = fault.map(|fault| fault.message.clone());
+        // A fault that stops the rounds comes before the left-out members, and a warning after.
+        let stop = (fault.clone()).filter(|text| !text.starts_with(MIRROR_WARNING_PREFIX));
         MirrorSummary {
             id: self.id,
             role: self.role,
@@ -286,7 +291,7 @@ impl MirrorRecord {
             contents: self.contents,
             round: self.round.as_ref().map(|round| round.totals),
             last_round: self.last_round,
-            error: (fault.or(self.observed.fault.as_ref())).map(|fault| fault.message.clone()),
+            error: stop.or_else(|| self.left_out().causes()).or(fault),
             extensions: Extensions::default(),
         }
     }

@@ -6,9 +6,14 @@ use hedgerow_env::{VirtualDiskId, WallTime};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    LEVEL_MIRROR_MEMBERS, LEVEL_MIRRORS, MemberIdentity, MemberShape, MirrorCursor, MirrorHandover,
-    MirrorId, MirrorObservation, MirrorRound, NewSnapshots, PointId, RoundTotals,
+    LEVEL_MIRROR_MEMBERS, LEVEL_MIRRORS, LEVEL_SAFE_DEFAULTS, LeftOut, MemberIdentity, MemberShape,
+    MirrorCursor, MirrorHandover, MirrorId, MirrorObservation, MirrorRound, NewSnapshots, PointId,
+    RoundTotals,
 };
+
+/// The root's refusal of a creation whose nonce has made a disk that has another name or tenant
+/// by now. A secondary then creates its standby with the next nonce.
+pub const NONCE_OF_ANOTHER_DISK: &str = "this request's nonce was used for another disk";
 
 /// A mirror that is to be created.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +59,10 @@ impl MirrorCommand {
                 step: MirrorStep::AddMembers(_) | MirrorStep::RemoveMembers(_),
                 ..
             } => LEVEL_MIRROR_MEMBERS,
+            Self::Change {
+                step: MirrorStep::LeaveOut(..),
+                ..
+            } => LEVEL_SAFE_DEFAULTS,
             Self::Create(_) | Self::Change { .. } => LEVEL_MIRRORS,
         }
     }
@@ -104,4 +113,7 @@ pub enum MirrorStep {
     /// Removes members from the mirror and its points. A standby is reverted to its point and kept,
     /// or deleted if it is in no point.
     RemoveMembers(Vec<VirtualDiskId>),
+    /// Replaces the list of members that a secondary leaves out. Deletes this standby, if any,
+    /// whose first copy is given up.
+    LeaveOut(LeftOut, Option<VirtualDiskId>),
 }

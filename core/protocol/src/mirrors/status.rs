@@ -36,6 +36,8 @@ pub enum MirrorState {
     Unconfirmed,
     /// The peer has deleted the mirror.
     Orphaned,
+    /// Points are copied, but the secondary has left members out of them.
+    Incomplete,
 }
 
 impl MirrorRecord {
@@ -60,6 +62,7 @@ impl MirrorRecord {
             Secondary(_) => self.points.is_empty() || self.contents.may_replace,
             _ => peer.points.is_empty() || peer.contents.may_replace,
         };
+        let is_complete = self.is_complete();
         match (self.role, peer.role) {
             (Secondary(_) | Demoted(_), _) if peer.is_recovered => MirrorState::NoPrimary,
             (Primary, Primary) if peer.is_recovered => MirrorState::NeedsResync,
@@ -72,13 +75,20 @@ impl MirrorRecord {
             (Demoted(_), Demoted(_)) | (Secondary(_), Secondary(_)) => MirrorState::NoPrimary,
             _ if is_full_copy => MirrorState::FullCopy,
             _ if common.is_none() => MirrorState::NeedsResync,
-            (Demoted(last), _) | (_, Demoted(last)) if last == common => {
+            (Demoted(last), _) | (_, Demoted(last)) if last == common && is_complete => {
                 MirrorState::ReadyToPromote
             }
             (Demoted(_), _) | (_, Demoted(_)) => MirrorState::Demoting,
-            _ if !self.uncopied_members().is_empty() => MirrorState::FullCopy,
+            _ if !self.left_out_names().is_empty() => MirrorState::Incomplete,
+            _ if !is_complete => MirrorState::FullCopy,
             _ => MirrorState::Mirroring,
         }
+    }
+
+    /// Whether [`MirrorRecord::safe_point`] lacks no member that this cluster knows of.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.uncopied_members().is_empty() && self.left_out().members().is_empty()
     }
 
     /// The commands that end the mirror in this cluster without the peer. They keep the disks if

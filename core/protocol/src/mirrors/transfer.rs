@@ -105,6 +105,9 @@ pub enum MirrorPull {
     /// The parts of these ranges that are marked as lost or corrupt beyond repair. A peer before
     /// RPC version 27 refuses it as malformed.
     Unreadable(PointMember, Vec<Range<u64>>),
+    /// Whether the standby of a new member with this name would find its name taken. A peer before
+    /// RPC version 28 refuses it as malformed.
+    NameTaken(MirrorId, String),
 }
 
 /// What a secondary must know before it copies a point.
@@ -144,6 +147,8 @@ pub enum MirrorPulled {
     Digests(Vec<Digest>),
     /// Ascending.
     Unreadable(Vec<crate::DamagedBytes>),
+    /// The name of the disk that is in the way, if any.
+    NameTaken(Option<String>),
 }
 
 envelope! { MirrorPull = 402 v 1, MirrorPulled = 403 v 1, RowChanges = 404 v 1 }

@@ -16,6 +16,15 @@ use crate::admin::cluster::check_extensions;
 use crate::admin::disks::{check_chosen_name, make_share};
 use crate::control::{AdminError, unexpected_answer};
 
+/// What an operator does to the disk that has a standby's name. A bucket cannot be renamed.
+pub(super) const fn freeing_a_name(is_bucket: bool) -> &'static str {
+    if is_bucket {
+        "delete"
+    } else {
+        "delete or rename"
+    }
+}
+
 impl Mirrors {
     /// Refuses a disk that is incomplete, or that a failback could not write or revert.
     pub(super) async fn check_mirrorable(&self, entry: &DiskEntry) -> Result<(), AdminError> {
@@ -89,10 +98,7 @@ impl Mirrors {
             false if kind == RefusalKind::EXISTS => format!(
                 "{} that one at the secondary, or give the peer a prefix there (CLI: `hedgerow \
                  peer set {} --prefix`)",
-                match shape.kind {
-                    MemberKind::Bucket(_) => "delete",
-                    MemberKind::Disk | MemberKind::Share => "delete or rename",
-                },
+                freeing_a_name(matches!(shape.kind, MemberKind::Bucket(_))),
                 peer.name
             ),
             false => format!(

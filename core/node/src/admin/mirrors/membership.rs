@@ -4,17 +4,21 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
 use hedgerow_env::{Generation, VirtualDiskId};
 use hedgerow_mirror::new_identities;
 use hedgerow_protocol::{
-    FormerAccess, GROUP_DISKS_MAX, LEVEL_MIRROR_MEMBERS, MemberChange, MemberIdentity, MemberShape,
-    MirrorRecord, MirrorStep, PeerRecord, digest,
+    DiskEntry, FormerAccess, GROUP_DISKS_MAX, LEVEL_MIRROR_MEMBERS, LEVEL_SAFE_DEFAULTS,
+    MemberChange, MemberIdentity, MemberShape, MirrorPull, MirrorPulled, MirrorRecord, MirrorStep,
+    NONCE_OF_ANOTHER_DISK, PeerRecord, RefusalKind, check_disk_name, digest,
 };
 
 use super::Mirrors;
+use super::members::freeing_a_name;
 use super::requests::not_primary;
 use crate::control::AdminError;
-use crate::mirroring::{failed, malformed_reply};
+use crate::mirroring::{POLL_TIMEOUT, failed, malformed_reply};
 
 /// Earlier standbys of one member that may still exist under other names.
 const EARLIER_STANDBYS_MAX: u64 = 16;
@@ -27,14 +31,21 @@ impl Mirrors {
         change: &MemberChange,
     ) -> Result<Vec<VirtualDiskId>, AdminError> {
         self.check_member_change(mirror, change).await?;
-        let mut disks = Vec::new();
+        let (mut disks, mut entries) = (Vec::new(), Vec::new());
         for name in &change.disks {
             let disk = self.lookup.find_for(None, name).await?.disk;
             if mirror.members.iter().all(|member| member.disk != disk) {
-                Box::pin(self.check_mirrorable(&self.lookup.entry(disk).await?)).await?;
+                let entry = self.lookup.entry(disk).await?;
+                Box::pin(self.check_mirrorable(&entry)).await?;
+                entries.push(entry);
                 disks.push(disk);
             }
         }
+        let mut checks = Vec::new();
+        for entry in &entries {
+            checks.push(self.check_name_at_peer(mirror, entry).boxed());
+        }
+        try_join_all(checks).await?;
         if !disks.is_empty() {
             let added = disks.iter().copied();
             let step =
@@ -42,6 +53,36 @@ impl Mirrors {
             self.mirror_step(mirror, Some(change.nonce), step).await?;
         }
         Ok(disks)
+    }
+
+    /// Refuses a disk whose standby the peer could not create under its name. If the peer does not
+    /// say, the disk is added, and the peer leaves it out while the name is taken.
+    async fn check_name_at_peer(
+        &self,
+        mirror: &MirrorRecord,
+        entry: &DiskEntry,
+    ) -> Result<(), AdminError> {
+        let bucket = entry.options.bucket();
+        // The peer chooses the bucket name of a Swift container.
+        if bucket.as_ref().is_some_and(|it| it.container.is_some())
+            || mirror.observed.link_fault.is_some()
+            || self.cluster.check_level(LEVEL_SAFE_DEFAULTS).await.is_err()
+        {
+            return Ok(());
+        }
+        let (name, peer) = (&entry.record.name, self.paired_peer(&mirror.peer).await?);
+        let question = MirrorPull::NameTaken(mirror.id, name.clone());
+        let answer = self.peers.pull(&peer, question, POLL_TIMEOUT).await;
+        let Ok(MirrorPulled::NameTaken(Some(taken))) = answer else {
+            return Ok(());
+        };
+        check_disk_name(&taken).map_err(|_| malformed_reply())?;
+        let (peer, cure) = (&peer.name, freeing_a_name(bucket.is_some()));
+        let text = format!(
+            "{name} cannot be added: {peer} already has {taken}, perhaps the copy from before \
+             {name} was removed. At {peer}, {cure} {taken}, and then add {name} again"
+        );
+        Err(AdminError::Refused(RefusalKind::EXISTS, text))
     }
 
     /// Disks that are no members are passed over, so that the command can be repeated.
@@ -60,6 +101,16 @@ impl Mirrors {
         }
         if removed.is_empty() {
             return Ok(());
+        }
+        let mut rest = mirror.members.clone();
+        rest.retain(|member| !removed.contains(&member.disk));
+        let left_out = mirror.left_out_names();
+        if !rest.is_empty() && rest.iter().all(|member| left_out.contains(&member.name)) {
+            let (name, peer) = (&mirror.name, &mirror.peer);
+            return Err(AdminError::invalid(format!(
+                "{peer} has left out all disks that would remain in mirror {name}: wait until \
+                 it has copied one"
+            )));
         }
         let step = MirrorStep::RemoveMembers(removed);
         self.mirror_step(mirror, Some(change.nonce), step).await
@@ -95,9 +146,6 @@ impl Mirrors {
         // The driver's copy may be older than a `peer set` that has just chosen their class or
         // tenant.
         let peer = self.paired_peer(&mirror.peer).await?;
-        if shapes.len() > GROUP_DISKS_MAX {
-            return Err(malformed_reply());
-        }
         // Those that are likely to be refused go first, so that a refusal leaves no empty disks
         // behind.
         let mut order = Vec::new();
@@ -121,7 +169,7 @@ impl Mirrors {
     }
 
     /// After a resync, a nonce may belong to an earlier standby of the same member, which was
-    /// released or deleted. Such nonces are passed over.
+    /// released, renamed or deleted. Such nonces are passed over.
     async fn create_unused(
         &self,
         (mirror, peer): (&MirrorRecord, &PeerRecord),
@@ -129,9 +177,13 @@ impl Mirrors {
         first_nonce: u64,
     ) -> Result<VirtualDiskId, AdminError> {
         for attempt in 0..EARLIER_STANDBYS_MAX {
-            let disk = self
+            let disk = match self
                 .create_standby(peer, shape, first_nonce ^ attempt)
-                .await?;
+                .await
+            {
+                Err(error) if error.text().contains(NONCE_OF_ANOTHER_DISK) => continue,
+                created => created?,
+            };
             let entry = match self.lookup.entry(disk).await {
                 Err(AdminError::Refused(..)) => continue,
                 entry => entry?,

@@ -29,8 +29,8 @@ pub(in crate::admin) enum MirrorWarnings {
     OfCreation,
     /// Of these new members.
     OfAddition(Vec<VirtualDiskId>),
-    /// With the standbys that had no finished copy.
-    OfPromotion(Vec<MirrorMember>),
+    /// With the secondary's record from before.
+    OfPromotion(Box<MirrorRecord>),
 }
 
 impl From<Obstacle> for AdminError {
@@ -45,6 +45,18 @@ impl From<Obstacle> for AdminError {
 fn no_such_mirror(name: &str) -> AdminError {
     let text = format!("there is no mirror {name:?} (CLI: `hedgerow mirror list` shows them)");
     AdminError::Refused(RefusalKind::NOT_FOUND, text)
+}
+
+/// What a secondary that was `before` lacks, now that it is promoted with `members`.
+fn lacking_members(before: &MirrorRecord, members: &[MirrorMember]) -> Vec<String> {
+    let (peer, mut gone) = (&before.peer, before.uncopied_members());
+    gone.retain(|member| !members.contains(member));
+    let deleted = gone.into_iter().map(|MirrorMember { name, .. }| {
+        format!("{name} had no finished copy, and was deleted in this cluster")
+    });
+    let left_out = (before.left_out_names().into_iter())
+        .map(|name| format!("{name} was left out of the mirror's point: only {peer} has it"));
+    deleted.chain(left_out).collect()
 }
 
 pub(super) fn not_primary(mirror: &MirrorRecord) -> AdminError {
@@ -107,11 +119,8 @@ impl Mirrors {
                     members.retain(|member| added.contains(&member.disk));
                     Box::pin(self.creation_warnings(&mirror.peer, &members)).await
                 }
-                MirrorWarnings::OfPromotion(uncopied) => {
-                    let gone = uncopied.iter().filter(|it| !members.contains(it));
-                    let mut texts = Vec::from_iter(gone.map(|MirrorMember { name, .. }| {
-                        format!("{name} had no finished copy, and was deleted in this cluster")
-                    }));
+                MirrorWarnings::OfPromotion(before) => {
+                    let mut texts = lacking_members(before, &members);
                     texts.extend(Box::pin(self.promotion_warnings(mirror)).await);
                     texts
                 }

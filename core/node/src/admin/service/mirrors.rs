@@ -43,7 +43,7 @@ impl AdminService {
                         if let (MirrorRole::Secondary(_), MirrorAction::Promote { .. }) =
                             (mirror.role, action)
                         {
-                            warnings = MirrorWarnings::OfPromotion(mirror.uncopied_members());
+                            warnings = MirrorWarnings::OfPromotion(Box::new(mirror));
                         }
                     }
                     Err(AdminError::Refused(RefusalKind::NOT_FOUND, _))

@@ -9,13 +9,14 @@ use hedgerow_env::VirtualDiskId;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::MirrorRole::{Demoted, Secondary};
 use hedgerow_protocol::{
-    MemberIdentity, MemberKind, MirrorMember, MirrorPoint, MirrorRecord, RefusalKind,
+    LEVEL_SAFE_DEFAULTS, LeftOut, MemberEntry, MemberIdentity, MemberKind, MirrorMember,
+    MirrorPoint, MirrorRecord, RefusalKind,
 };
 
 use super::{members, require, roles, shapes};
 use crate::Update;
 use crate::root::snapshots::{self, points, revert};
-use crate::root::tables::{Stop, invalid, refusal};
+use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::{disks, options};
 
 fn require_follower(mirror: &MirrorRecord) -> Result<(), Stop> {
@@ -76,6 +77,39 @@ pub(super) fn remove(
     Ok(())
 }
 
+/// `LeaveOut`.
+pub(super) fn leave_out(
+    state: &mut dyn Update,
+    index: u64,
+    mirror: &mut MirrorRecord,
+    left_out: &LeftOut,
+    standby: Option<VirtualDiskId>,
+) -> Result<(), Stop> {
+    require_follower(mirror)?;
+    // A round that has finished meanwhile has not raised the revision.
+    let mut entries = mirror.entries();
+    let is_copied = |it: &MemberEntry| mirror.points.last().is_some_and(|point| it.is_in(point));
+    entries.retain(|it| left_out.get(it.identity).is_some());
+    require(mirror, !entries.iter().any(is_copied))?;
+    if let Some(disk) = standby {
+        entries.retain(|it| it.member.disk == disk);
+        require(mirror, !entries.is_empty())?;
+        remove_standbys(state, index, mirror, &[entries.remove(0).member])?;
+    }
+    if standby.is_some() || !left_out.has_members_of(&mirror.left_out()) {
+        mirror.revision += 1;
+    }
+    mirror.set_left_out(left_out);
+    Ok(())
+}
+
+/// After a round: the members that it has copied are no longer left out.
+pub(super) fn note_copied(mirror: &mut MirrorRecord) {
+    let (entries, mut rest) = (mirror.entries(), mirror.left_out().members().to_vec());
+    rest.retain(|member| entries.iter().all(|it| it.identity != member.identity));
+    mirror.set_left_out(&LeftOut::new(rest));
+}
+
 fn remove_standbys(
     state: &mut dyn Update,
     index: u64,
@@ -111,7 +145,9 @@ fn remove_standbys(
 fn check_removable(view: &dyn Update, member: &MirrorMember, is_copied: bool) -> Result<(), Stop> {
     let (record, name) = (disks::ready(view, member.disk)?, &member.name);
     revert::check_not_reverting(view, &record)?;
-    if is_copied || !options::read(view, member.disk)?.options.protected {
+    // An unfinished first copy has no data that its protection could keep.
+    let ignores_protection = tables::feature_level(view)? >= LEVEL_SAFE_DEFAULTS;
+    if is_copied || ignores_protection || !options::read(view, member.disk)?.options.protected {
         return Ok(());
     }
     let message = format!(

@@ -105,6 +105,9 @@ pub(super) fn apply(
         S::Resync { common } => roles::resync(state, index, mirror, *common)?,
         S::AddMembers(added) => membership::add(state, mirror, added)?,
         S::RemoveMembers(removed) => membership::remove(state, index, mirror, removed)?,
+        S::LeaveOut(left_out, standby) => {
+            membership::leave_out(state, index, mirror, left_out, *standby)?;
+        }
         S::Delete { with_disks } => {
             return delete(state, index, mirror, *with_disks).map(|()| outcome);
         }

@@ -7,7 +7,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{VirtualDiskId, WallTime};
 use hedgerow_protocol::MirrorRole::{Demoted, Primary, Promoting, Secondary};
 use hedgerow_protocol::{
-    MemberKind, MirrorContents, MirrorHandover, MirrorMember, MirrorPoint, MirrorRecord,
+    LeftOut, MemberKind, MirrorContents, MirrorHandover, MirrorMember, MirrorPoint, MirrorRecord,
     MirrorRole, PointId, RefusalKind, RootRefusal,
 };
 
@@ -98,6 +98,7 @@ pub(super) fn promote(
         revert_to_newest(state, mirror)?;
     }
     mirror.contents = MirrorContents::default();
+    mirror.set_left_out(&LeftOut::default());
     if std::mem::take(&mut mirror.is_recovered) {
         // They may have lost data, and the peer has none of them.
         points::retain(state, index, mirror, |_| false)?;

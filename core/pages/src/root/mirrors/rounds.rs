@@ -11,7 +11,7 @@ use hedgerow_protocol::{
     RoundTotals,
 };
 
-use super::{checked_interval, members, require, shapes};
+use super::{checked_interval, members, membership, require, shapes};
 use crate::root::disks;
 use crate::root::guards::{self, ForbiddenShrink};
 use crate::root::snapshots::{points, revert};
@@ -190,6 +190,7 @@ pub(super) fn finish(
         mirror.points.push(point);
         (mirror.round, mirror.last_round) = (None, Some(round.totals));
         mirror.contents = MirrorContents::default();
+        membership::note_copied(mirror);
     }
     Ok(outcome)
 }

@@ -1,0 +1,143 @@
+//! When a secondary leaves a member out, so that the others are copied without it.
+//!
+//! Invariants: only a member without a finished copy is left out, so a point never mixes times and
+//! never loses a member; a mirror keeps a member to copy.
+
+use hedgerow_env::{VirtualDiskId, WallTime};
+use hedgerow_protocol::{
+    LeftOut, LeftOutMember, MIRROR_WARNING_PREFIX, MemberEntry, MirrorRecord, MirrorRound,
+};
+
+use crate::NO_ROOM;
+
+/// A failure that is younger may be an election, or the restart of a node.
+const PATIENCE_MIN_MS: u64 = 15_000;
+/// The other members wait no longer than this for a first copy that has stopped.
+const PATIENCE_MAX_MS: u64 = 3_600_000;
+/// A first copy that keeps failing delays the others for at most a third of the time.
+const RETRY_FACTOR: u64 = 4;
+
+fn has_failed_for(own: &MirrorRecord, duration_ms: u64, now: WallTime) -> bool {
+    let mut faults = own.observed.fault.iter();
+    own.observed.link_fault.is_none()
+        && faults.any(|fault| {
+            !fault.message.starts_with(MIRROR_WARNING_PREFIX)
+                && now.0.saturating_sub(fault.since.0) >= duration_ms
+        })
+}
+
+/// Whether the mirror's attempts have failed for too long to be a passing fault.
+#[must_use]
+pub fn is_failure_lasting(own: &MirrorRecord, now: WallTime) -> bool {
+    has_failed_for(own, PATIENCE_MIN_MS, now)
+}
+
+/// The member whose first copy is given up, and when it is tried again. A run has just failed at
+/// `disk` for `cause`, and has left `round` behind.
+///
+/// The copy cannot be resumed from a later point, so the mirror first waits for as long as the
+/// round has taken.
+#[must_use]
+pub fn first_copy_to_give_up(
+    own: &MirrorRecord,
+    round: &MirrorRound,
+    (disk, cause): (VirtualDiskId, &str),
+    now: WallTime,
+) -> Option<(MemberEntry, WallTime)> {
+    let spent_ms = round.totals.duration_ms.max(PATIENCE_MIN_MS);
+    let has_stopped = own.round.iter().any(|before| before.cursor == round.cursor);
+    if !has_stopped
+        || own.members.len() < 2
+        || !has_failed_for(own, spent_ms.min(PATIENCE_MAX_MS), now)
+    {
+        return None;
+    }
+    let mut entries = own.entries();
+    let failed = entries.iter().position(|it| it.member.disk == disk)?;
+    // A first copy earlier in the round may have taken the room that this member lacks.
+    let first = if cause.starts_with(NO_ROOM) {
+        0
+    } else {
+        failed
+    };
+    let is_uncopied = |it: &MemberEntry| own.points.last().is_none_or(|point| !it.is_in(point));
+    let entry = entries.drain(first..=failed).rfind(is_uncopied)?;
+    let pause_ms = spent_ms.saturating_mul(RETRY_FACTOR);
+    Some((entry, WallTime(now.0.saturating_add(pause_ms))))
+}
+
+/// What `own` leaves out, and `member` too.
+#[must_use]
+pub fn also_leaving_out(own: &MirrorRecord, member: LeftOutMember) -> LeftOut {
+    let mut members = own.left_out().members().to_vec();
+    members.retain(|other| other.identity != member.identity);
+    members.push(member);
+    LeftOut::new(members)
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::WriterId;
+    use hedgerow_protocol::{
+        MemberIdentity, MemberKind, MirrorFault, MirrorMember, MirrorPoint, PointId,
+    };
+
+    use super::*;
+
+    /// Disk 2 has a finished copy, and disk 1 has none. The round has failed since the time 0.
+    fn failing(spent_ms: u64) -> (MirrorRecord, MirrorRound) {
+        let member = |disk| MirrorMember {
+            disk: VirtualDiskId(disk),
+            name: format!("db-{disk}"),
+            kind: MemberKind::Disk,
+        };
+        let (mut own, mut round) = (MirrorRecord::default(), MirrorRound::default());
+        own.add_members([(member(2), MemberIdentity::new(1, 0))]);
+        own.points.push(MirrorPoint {
+            id: PointId(1),
+            name: String::new(),
+            watermark: WriterId(1),
+            as_of: WallTime(0),
+        });
+        own.add_members([(member(1), MemberIdentity::new(0, 7))]);
+        round.totals.duration_ms = spent_ms;
+        own.round = Some(round.clone());
+        own.observed.fault = Some(MirrorFault {
+            since: WallTime(0),
+            message: "failed".into(),
+        });
+        (own, round)
+    }
+
+    fn given_up(spent_ms: u64, (disk, cause): (u64, &str), now_ms: u64) -> Option<(u64, u64)> {
+        let ((own, round), failure) = (failing(spent_ms), (VirtualDiskId(disk), cause));
+        let found = first_copy_to_give_up(&own, &round, failure, WallTime(now_ms));
+        found.map(|(entry, retry_at)| (entry.member.disk.0, retry_at.0))
+    }
+
+    #[test]
+    fn a_first_copy_is_given_up_once_it_has_stood_still_for_as_long_as_it_ran() {
+        assert_eq!(given_up(0, (1, "down"), 14_999), None);
+        assert_eq!(given_up(0, (1, "down"), 15_000), Some((1, 75_000)));
+        assert_eq!(given_up(100_000, (1, "down"), 99_999), None);
+        assert_eq!(given_up(100_000, (1, "down"), 100_000), Some((1, 500_000)));
+        assert!(given_up(86_400_000, (1, "down"), PATIENCE_MAX_MS).is_some());
+    }
+
+    #[test]
+    fn a_member_with_a_finished_copy_is_never_left_out() {
+        assert_eq!(given_up(0, (2, "down"), 15_000), None);
+        assert_eq!(given_up(0, (2, NO_ROOM), 15_000), Some((1, 75_000)));
+    }
+
+    #[test]
+    fn a_run_that_has_advanced_gives_nothing_up() {
+        let (own, mut round) = failing(0);
+        round.cursor.member = 1;
+        let failure = (VirtualDiskId(1), "down");
+        assert_eq!(
+            first_copy_to_give_up(&own, &round, failure, WallTime(15_000)),
+            None
+        );
+    }
+}
