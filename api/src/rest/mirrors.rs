@@ -164,7 +164,8 @@ struct MirrorAddition {
 /// Add disks to a mirror
 ///
 /// For admins, at the primary. The peer copies only these disks in full; until then they are listed
-/// in `uncopied_disks`. `warnings` names the settings that do not travel.
+/// in `uncopied_disks`. `warnings` names the settings that do not travel. A disk whose standby's
+/// name is taken at the peer is refused, such as one whose earlier copy is still there.
 #[utoipa::path(
     post, path = "/mirrors/{name}/disks", tag = "mirrors", params(MirrorPath),
     request_body = MirrorAddition,

@@ -104,6 +104,15 @@ export function RemoveMirrorDisk({ mirror }) {
   <//>`;
 }
 
+/** @param {Api.Mirror} mirror */
+function leftOutNotice({ left_out_disks: names, role, peer }) {
+  if (names.length === 0) return null;
+  return html`<${Notice} tone="warn">
+    ${role === "secondary" ? "This cluster" : peer} has no copy of ${names.join(", ")}. A planned
+    failover waits for that copy, and a forced one does without it.
+  <//>`;
+}
+
 /** @param {Props} props */
 export function DemoteMirror({ mirror }) {
   const { name, peer, disks } = mirror;
@@ -112,6 +121,7 @@ export function DemoteMirror({ mirror }) {
   return html`<${FormDialog} title="Demote ${name}?" action="Demote" danger onSubmit=${demote}>
     <p>This cluster stops serving ${disks.join(", ")}. Disconnect their hosts first.</p>
     <p>To finish a planned failover, promote the mirror at ${peer}.</p>
+    ${leftOutNotice(mirror)}
   <//>`;
 }
 
@@ -139,6 +149,7 @@ export function PromoteMirror({ mirror }) {
     action=${values.force ? "Promote by force" : "Promote"}>
     <p>This cluster becomes the primary. To lose nothing, demote the mirror at ${peer} first.</p>
     <p>Disks and shares that were created as standby copies are closed until access is set.</p>
+    ${current.role === "secondary" && leftOutNotice(current)}
     ${
       may("administer") &&
       html`<${Checkbox} label="Force" hint="For when ${peer} is lost." ...${bind("force")} />`

@@ -25,7 +25,8 @@ const PARENT = { href: link("mirrors"), label: "Mirrors" };
 
 /** @param {Api.Mirror} mirror */
 function badge({ state, advice, warning, failing, overdue, peer_silent_since: silent }) {
-  const fault = (silent && "Peer silent") || (failing && "Failing");
+  const fault =
+    (silent && "Peer silent") || (state === "incomplete" && "Incomplete") || (failing && "Failing");
   if (fault) return html`<${Badge} tone="bad">${fault}<//>`;
   if (advice) return html`<${Badge} tone="warn">${words(state)}<//>`;
   if (warning) return html`<${Badge} tone="warn">Partly unusable<//>`;
@@ -102,11 +103,13 @@ function transfer({ copied_bytes: copied, received_bytes: received, duration_ms:
 /** @param {Api.Mirror} mirror */
 function details(mirror) {
   const { advice, error, diverged, peer_role: seen, peer_silent_since: silent } = mirror;
+  const leftOut = mirror.left_out_disks;
+  const uncopied = mirror.uncopied_disks.filter((one) => !leftOut.includes(one));
   const disks = mirror.disks.map((one) => html`<div>
     <a href=${link("disks", one)}>${one}</a>
   </div>`);
   return html`
-    ${error && html`<${Notice} tone="bad">${printable(error)}<//>`}
+    ${error && html`<${Notice} tone="bad">${withCommands(printable(error))}<//>`}
     ${mirror.warning && html`<${Notice} tone="warn">Warning ${printable(mirror.warning)}.<//>`}
     ${advice && html`<${Notice} tone="warn">Needs an operator: ${withCommands(advice)}.<//>`}
     <${Card}><${Facts} rows=${[
@@ -116,7 +119,8 @@ function details(mirror) {
       ["Lag", twoLines(lag(mirror), mirror.point)],
       ["Every", period(mirror.every_seconds)],
       ["Disks", disks],
-      mirror.uncopied_disks.length > 0 && ["Not copied yet", mirror.uncopied_disks.join(", ")],
+      leftOut.length > 0 && ["Left out", twoLines(leftOut.join(", "), "No copy to fail over to")],
+      uncopied.length > 0 && ["Not copied yet", uncopied.join(", ")],
       !!mirror.round && ["Round under way", transfer(mirror.round)],
       !!mirror.last_round && ["Last round", transfer(mirror.last_round)],
       mirror.held_bytes != null && ["Space held", bytes(mirror.held_bytes)],

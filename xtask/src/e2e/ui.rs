@@ -21,6 +21,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let (mut dev, url, token) = step("start hedgerow dev", || start_with_api(folder))?;
     let run = |file| {
         let mut command = node(file)?;
+        command.env("HEDGEROW", program());
         command.env("HEDGEROW_API", &url);
         command.env("HEDGEROW_FOLDER", folder);
         expected(command.env("HEDGEROW_TOKEN", &token))
@@ -28,7 +29,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let report = step("create, load and delete a disk in Chromium", || {
         run("console.test.js")
     })?;
-    step("fail a scripted mirror over on a phone", || {
+    step("fail a mirror over and back on a phone", || {
         run("mirrors.test.js")
     })?;
     step("read the page on damage", || run("damage.test.js"))?;
