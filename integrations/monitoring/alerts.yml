@@ -129,7 +129,9 @@ groups:
       - alert: HedgerowMirrorStopped
         expr: |
           max by (job, mirror) (
-            hedgerow_mirror_state{state=~"ready-to-promote|needs-resync|no-primary|unconfirmed|orphaned"}
+            hedgerow_mirror_state{
+              state=~"incomplete|ready-to-promote|needs-resync|no-primary|unconfirmed|orphaned"
+            }
           )
         for: 5m
         labels: { severity: warning }
