@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { mkdir } from "node:fs/promises";
+import { connect } from "node:net";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { loaded, openBrowser, overflow, until } from "./browser.js";
@@ -182,8 +183,57 @@ test("several disks get a snapshot and a class, with a result for each", async (
   assert.match(problems.pop() ?? "", /409/);
   await button("Class").click();
   await dialog.getByLabel("Class of service").selectOption("pair");
+  await button("Save").click();
+  await dialog.getByText("redundancy of many-a, many-b, many-c").waitFor();
+  await dialog.getByLabel("Lower the redundancy").check();
   assert.equal((await results("Save")).length, 3);
   assert.equal((await api("GET", "/disks/many-c")).policy.replication_factor, 2);
+});
+
+test("a class keeps typed limits, and fewer copies or a smaller size need consent", async () => {
+  await api("POST", "/disks", { ...size, name: "asked" });
+  await api("POST", "/snapshots", { disks: ["asked"], name: "small" });
+  await api("POST", "/disks/asked/resize", { size_bytes: 2 ** 31 });
+  await visit("disks/asked?tab=snapshots", "asked");
+  await button("Edit").click();
+  await dialog.getByText("QoS limits").click();
+  await dialog.getByLabel("Maximum IOPS").fill("500");
+  await dialog.getByRole("radio", { name: /^pair/ }).check();
+  assert.equal((await consent("Lower the redundancy")).qos.max_iops, 500);
+  await button("Actions on small").click();
+  await page.getByText("Revert to this").click();
+  await button("Revert disk").click();
+  await dialog.getByLabel("Shrink it to 1 GiB").waitFor();
+  assert.ok(await button("Revert disk").isDisabled());
+  await button("Cancel").click();
+});
+
+test("a login asks before it cuts off a host, and an import checks its schedule", async () => {
+  const nbd = new URL((await api("GET", "/disks/asked")).urls.find((it) => it.startsWith("nbd")));
+  const host = connect(nbd.port, nbd.hostname).resume();
+  // Fixed newstyle without zeros, and then NBD_OPT_EXPORT_NAME.
+  host.write("\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\x05asked");
+  await until(async () => (await api("GET", "/disks/asked")).clients.length > 0);
+  await page.reload();
+  await button("Edit").click();
+  await dialog.getByText("Access", { exact: true }).click();
+  await dialog.getByRole("group", { name: "CHAP" }).getByText("One-way").click();
+  await dialog.getByLabel("Initiator user").fill("host");
+  await dialog.getByLabel("Initiator secret").fill("a long secret");
+  await consent("Disconnect these hosts");
+  await until(() => host.closed);
+
+  await visit("disks", "Disks");
+  await page.getByRole("button", { name: /^Import/ }).click();
+  const file = { name: "early.raw", mimeType: "text/plain", buffer: Buffer.alloc(512, 1) };
+  await dialog.getByLabel("Image file").setInputFiles(file);
+  await dialog.getByRole("group", { name: "Local snapshots" }).getByText("Custom").click();
+  await dialog.getByLabel("Keep each for", { exact: true }).fill("0");
+  await button("Import", dialog).click();
+  await dialog.getByText("kept for at least one interval").waitFor();
+  assert.equal((await api("GET", "/disks?search=early")).total, 0);
+  await button("Cancel").click();
+  await visit("disks?search=many-", "Disks");
 });
 
 test("deleting several disks names their holds, and keeps held and protected ones", async () => {

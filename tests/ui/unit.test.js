@@ -36,6 +36,7 @@ import { dataRanges, foreignFormat } from "../../api/ui/lib/images.js";
 import { DEFAULT_POLICY, policyName } from "../../api/ui/lib/labels.js";
 import { nextLoss } from "../../api/ui/lib/next-loss.js";
 import { folders } from "../../api/ui/lib/objects.js";
+import "./questions.test.js";
 
 const OPEN = {
   initiators: [],

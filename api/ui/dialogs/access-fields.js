@@ -6,10 +6,12 @@ import { plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { ExportFields, exportOf, exportRow, hostsOf } from "./export-fields.js";
 import { LoginFields, hasLogin, loginChange, loginSummary, loginValues } from "./login-fields.js";
+import { together } from "./questions.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Form } from "../components/fields.js" */
 /** @import { Question } from "../components/dialog.js" */
+/** @import { ExportRow } from "./export-fields.js" */
 /** @typedef {ReturnType<typeof accessValues>} AccessValues */
 /** @typedef {AccessValues & { tenant: string, dropsGrants: boolean }} OwnerValues */
 /**
@@ -52,7 +54,7 @@ function saysAny(text) {
 }
 
 /** @param {string} text a list of initiators or of IP ranges */
-function hostsIn(text) {
+export function hostsIn(text) {
   return saysAny(text) ? [] : listOf(text);
 }
 
@@ -76,21 +78,29 @@ function admitsSome(values) {
  * @param {AccessValues} before
  * @param {AccessValues} after
  */
-function closes(before, after) {
+export function closes(before, after) {
   if (before.exports.length > 0) return after.exports.length === 0;
   return admitsSome(before) && !admitsSome(after);
+}
+
+/** @param {string} range */
+function isEverybody(range) {
+  return /^(\*|any)$|\/0$/i.test(range.trim());
+}
+
+/** @param {AccessValues} values */
+export function needsProof(values) {
+  return values.chap !== "off" || hasLogin(values);
 }
 
 /** @param {AccessValues} values */
 function admitsAll(values) {
   if (!admitsSome(values)) return false;
-  const { initiators, ranges, chap, exports } = values;
-  const coversAll = (/** @type {string[]} */ list) =>
-    list.length === 0 || list.some((range) => /^(\*|any)$|\/0$/i.test(range.trim()));
+  const { initiators, ranges, exports } = values;
+  const coversAll = (/** @type {string[]} */ list) => list.length === 0 || list.some(isEverybody);
   const unproven = exports.map(({ clients, tls }) => (tls === "mutual" ? "" : clients));
   const lists = [hostsIn(ranges), unproven];
-  const needsProof = chap !== "off" || hasLogin(values);
-  return hostsIn(initiators).length === 0 && !needsProof && lists.every(coversAll);
+  return hostsIn(initiators).length === 0 && !needsProof(values) && lists.every(coversAll);
 }
 
 /**
@@ -101,19 +111,45 @@ function admitsAll(values) {
 function liftedLimits(before, after) {
   const isLifted = (/** @type {"initiators" | "ranges" | "hosts"} */ key) =>
     hostsIn(before[key]).length > 0 && hostsIn(after[key]).length === 0;
-  const losesHosts = (/** @type {AccessValues["exports"][number]} */ row) =>
-    hostsOf(row).length === 0 &&
-    before.exports.some((old) => old.clients === row.clients.trim() && hostsOf(old).length > 0);
+  const formerOf = (/** @type {ExportRow} */ row) =>
+    before.exports.find((old) => old.clients === row.clients.trim()) ?? row;
+  const losesHosts = (/** @type {ExportRow} */ row) =>
+    (hostsOf(row).length === 0 && hostsOf(formerOf(row)).length > 0) ||
+    (row.tls !== "mutual" && formerOf(row).tls === "mutual");
+  const losesTls = (/** @type {ExportRow} */ row) =>
+    row.tls === "optional" && formerOf(row).tls !== "optional";
   return [
     isLifted("initiators") && "any initiator name",
     isLifted("ranges") && "any address",
     ((after.tls === "required" && isLifted("hosts")) || after.exports.some(losesHosts)) &&
       "hosts of any name",
+    needsProof(before) && !needsProof(after) && "hosts without a login",
+    after.exports.some(losesTls) && "hosts without TLS",
   ].filter(Boolean);
 }
 
 /**
- * The question to ask before a change closes a disk, opens it to every host, or lifts a limit.
+ * The question to ask before an export to every address gives its clients more rights.
+ * @param {AccessValues} before
+ * @param {AccessValues} after
+ * @returns {Question | false}
+ */
+function rightsQuestion(before, after) {
+  const gains = (/** @type {(row: ExportRow) => boolean} */ hasRight) => {
+    const grants = (/** @type {ExportRow} */ row) => isEverybody(row.clients) && hasRight(row);
+    return !before.exports.some(grants) && after.exports.some(grants);
+  };
+  const rights = [
+    gains(({ access }) => access === "rw") && "change and delete files",
+    gains(({ squash }) => squash === "none") && "act as root",
+  ];
+  const gained = rights.filter(Boolean).join(", and ");
+  const warning = `Every host that the export to all addresses admits can then ${gained}.`;
+  return gained !== "" && { warning, label: "Give every host these rights" };
+}
+
+/**
+ * The question to ask before a change closes a disk, opens it to every host, or widens a rule.
  * @param {Api.DiskKind} kind
  * @param {AccessValues} before
  * @param {AccessValues} after
@@ -132,7 +168,8 @@ export function accessQuestion(kind, before, after) {
   }
   const lifted = liftedLimits(before, after).join(" and ");
   const warning = `The ${noun} then admits ${lifted}, as far as its other rules allow.`;
-  return lifted !== "" && { warning, label: "Admit more hosts" };
+  const question = lifted !== "" && { warning, label: "Admit more hosts" };
+  return together(question, rightsQuestion(before, after));
 }
 
 /**

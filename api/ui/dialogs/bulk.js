@@ -18,7 +18,8 @@ import { html } from "../lib/html.js";
 import { policySummary, qosSummary } from "../lib/labels.js";
 import { exchangeIf, seen } from "../lib/seen.js";
 import { timedName } from "../lib/snapshots.js";
-import { COPIES_HINTS } from "./policy-fields.js";
+import { COPIES_HINTS, policyValues } from "./policy-fields.js";
+import { isWeaker, listed, redundancyQuestion } from "./questions.js";
 import { SnapshotNameField } from "./snapshot.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -84,6 +85,17 @@ export function SnapshotDisks({ disks, noun }) {
   <//>`;
 }
 
+/**
+ * The question to ask if the class `chosen` lowers the redundancy of some of the disks.
+ * @param {Api.DiskDetails[]} disks
+ * @param {Api.Class} chosen
+ */
+function classQuestion(disks, chosen) {
+  const after = policyValues(chosen);
+  const lowered = disks.filter((disk) => isWeaker(policyValues(disk), after));
+  return lowered.length > 0 && redundancyQuestion(listed(lowered.map(({ name }) => name)), after);
+}
+
 /** @param {Props} props */
 export function ClassifyDisks({ disks, noun }) {
   const { values, bind } = useForm({ name: "" });
@@ -95,7 +107,7 @@ export function ClassifyDisks({ disks, noun }) {
   const copiesHint = chosen && COPIES_HINTS[chosen.policy.replication_factor];
   const change = { apply: patch({ class: values.name }), done: `Has the class ${values.name}.` };
   return html`<${BulkDialog} title="Change the class of ${plural(disks.length, noun)}" action="Save"
-    disks=${disks} change=${change}>
+    disks=${disks} change=${change} question=${chosen && classQuestion(disks, chosen)}>
     ${names(disks)}
     <${NameChoice} label="Class of service" required list=${classes} none="Choose a class"
       hint=${hint} ...${bind("name")} />

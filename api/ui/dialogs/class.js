@@ -7,6 +7,7 @@ import { changes, isUnchanged } from "../lib/changes.js";
 import { html } from "../lib/html.js";
 import { seen, sendIf } from "../lib/seen.js";
 import { PolicyFields, QosFields, policyOf, policyValues, qosOf } from "./policy-fields.js";
+import { isWeaker, redundancyQuestion } from "./questions.js";
 
 /** @import * as Api from "hedgerow-api" */
 
@@ -32,8 +33,10 @@ export function EditClass({ stored }) {
     else await send("POST", "/classes", body(values));
     return `Saved ${values.name}.`;
   };
+  const isLowered = stored !== undefined && isWeaker(before, values);
   return html`<${FormDialog} title=${stored ? `Edit ${stored.name}` : "Add a class of service"} wide
     action=${stored ? "Save" : "Create class"} onSubmit=${save}
+    question=${isLowered && redundancyQuestion("the disks that get this class later", values)}
     disabled=${stored && isUnchanged(before, values)}
     note=${stored && "Existing disks keep their settings."}>
     <div class="columns fields">

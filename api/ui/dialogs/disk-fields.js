@@ -168,9 +168,10 @@ function Sites({ form: { values, bind } }) {
 
 /**
  * The class of service, and folded away below it the settings that a class stands for.
- * @param {{ form: Form<DiskValues>, disk?: Api.DiskDetails, kind: Api.DiskKind }} props
+ * @param {{ form: Form<DiskValues>, disk?: Api.DiskDetails, kind: Api.DiskKind,
+ *   isTyped: Record<string, boolean> }} props a class leaves the limits alone that were typed
  */
-function StoragePolicy({ form, disk, kind }) {
+function StoragePolicy({ form, disk, kind, isTyped }) {
   const { values, set } = form;
   const [wantsCustom, setWantsCustom] = useState(false);
   /** @type {Api.Class[]} */
@@ -186,7 +187,8 @@ function StoragePolicy({ form, disk, kind }) {
     // No class turns encryption off, or changes what is fixed for an existing disk.
     if (wanted.encryption === "none") set({ encryption });
     if (disk) set({ blockSize, deduplication, encryption });
-    if (disk && !chosen) set({ iops, bandwidth });
+    if (isTyped.iops || (disk && !chosen)) set({ iops });
+    if (isTyped.bandwidth || (disk && !chosen)) set({ bandwidth });
     if (wanted.placement !== values.placement) set({ sites: [] });
   };
   const policy = policyOf(values);
@@ -212,6 +214,15 @@ export function DiskFields({ form, disk, kind = disk?.kind ?? "block", sections,
   const { values, bind } = form;
   /** @type {Api.Tenant[]} */
   const tenants = useList(may("operate") && "/tenants").data?.items ?? [];
+  const [isTyped, setTyped] = useState(/** @type {Record<string, boolean>} */ ({}));
+  /** @type {Form<DiskValues>["bind"]} */
+  const bindLimit = (key) => ({
+    value: values[key],
+    onValue: (value) => {
+      form.set({ [key]: value });
+      setTyped({ ...isTyped, [key]: true });
+    },
+  });
   return html`
     <div class="columns fields">
       <${TextField} label="Description" maxlength="1024" placeholder="Optional"
@@ -228,14 +239,16 @@ export function DiskFields({ form, disk, kind = disk?.kind ?? "block", sections,
       html`<${Checkbox} label="Make it private for its new owner" ...${bind("dropsGrants")}
         hint="Removes what its policy and ACLs grant, and its notification rules." />`
     }
-    <div class="stack tight"><${StoragePolicy} form=${form} disk=${disk} kind=${kind} /></div>
+    <div class="stack tight">
+      <${StoragePolicy} form=${form} disk=${disk} kind=${kind} isTyped=${isTyped} />
+    </div>
     ${children}
     <${Checkbox} label="Protect against deleting${kind === "bucket" ? "" : " and shrinking"}"
       ...${bind("isProtected")} />
     <div class="stack tight">
       <${AccessRules} form=${form} kind=${kind} stored=${disk?.access} />
       <${Disclosure} title="QoS limits" summary=${qosSummary(qosOf(values))}>
-        <${QosFields} form=${form} />
+        <${QosFields} form=${{ ...form, bind: bindLimit }} />
       <//>
       ${sections}
     </div>

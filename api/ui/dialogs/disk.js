@@ -18,6 +18,7 @@ import { hasCode, path, send, withQuery } from "../lib/api.js";
 import { changes, isUnchanged } from "../lib/changes.js";
 import { bytes, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { useResource } from "../lib/resource.js";
 import { link, navigate } from "../lib/router.js";
 import { exchangeIf, seen, sendIf } from "../lib/seen.js";
 import { INCOMPLETE } from "../lib/snapshots.js";
@@ -28,7 +29,9 @@ import {
   accessValues,
   ownerQuestion,
 } from "./access-fields.js";
+import { cutOffQuestion } from "./cut-off.js";
 import { DiskFields, diskChange, diskSpec, diskValues } from "./disk-fields.js";
+import { isWeaker, redundancyQuestion, together } from "./questions.js";
 import { ScheduleFields, scheduleOf } from "./schedule-fields.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -96,6 +99,16 @@ function SharingFields({ form: { values, bind } }) {
   <//>`;
 }
 
+/**
+ * The disk with the hosts that are connected now, which may have come since its dialog opened.
+ * @param {Api.DiskDetails} disk
+ * @returns {Api.DiskDetails}
+ */
+function useHosts(disk) {
+  const { clients } = useResource(path`/disks/${disk.name}`).data ?? disk;
+  return { ...disk, clients };
+}
+
 /** @param {{ disk: Api.DiskDetails }} props */
 export function EditDisk({ disk }) {
   const before = { ...diskValues(disk), clustered: disk.policy.clustered };
@@ -119,11 +132,13 @@ export function EditDisk({ disk }) {
     <//>`;
   const isFinishing =
     before.description.startsWith(INCOMPLETE) && !values.description.startsWith(INCOMPLETE);
-  const owner = ownerQuestion(disk.kind, before, values);
   const lacks = "Its import or restore has not finished. What it lacks will read as zeros.";
-  const question = isFinishing
-    ? { warning: owner ? `${lacks} ${owner.warning}` : lacks, label: "Use it as it is" }
-    : owner;
+  const question = together(
+    isFinishing && { warning: lacks, label: "Use it as it is" },
+    ownerQuestion(disk.kind, before, values),
+    cutOffQuestion(useHosts(disk), before, values),
+    isWeaker(before, values) && redundancyQuestion(disk.name, values),
+  );
   return html`<${FormDialog} title="Edit ${disk.name}" action="Save" wide onSubmit=${save}
     disabled=${isUnchanged(before, values)} question=${question}>
     <${DiskFields} form=${form} disk=${disk} sections=${clustering}>
@@ -144,9 +159,10 @@ export function EditAccess({ disk }) {
     await sendIf(seen.disk(disk), "PATCH", path`/disks/${disk.name}`, change);
     return `Saved the ${rules} of ${disk.name}.`;
   };
+  const cutOff = cutOffQuestion(useHosts(disk), before, values);
   return html`<${FormDialog} title="${title} ${disk.name}" action="Save" wide onSubmit=${save}
     note="They also apply to hosts that are connected." disabled=${isUnchanged(before, values)}
-    question=${accessQuestion(disk.kind, before, values)}>
+    question=${together(accessQuestion(disk.kind, before, values), cutOff)}>
     <${RuleFields} form=${form} kind=${disk.kind} stored=${disk.access} />
   <//>`;
 }

@@ -16,7 +16,7 @@ import {
 } from "../lib/images.js";
 import { asDiskName, snapshotLabel } from "../lib/snapshots.js";
 import { DiskFields, diskSpec, diskValues } from "./disk-fields.js";
-import { ScheduleFields } from "./schedule-fields.js";
+import { ScheduleFields, checkSchedule } from "./schedule-fields.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { InputEvent } from "../components/fields.js" */
@@ -52,7 +52,9 @@ export function ImportImage() {
     if (new Blob([values.description]).size > DESCRIPTION_BYTES_MAX) {
       throw new Error(`A description has at most ${DESCRIPTION_BYTES_MAX} bytes.`);
     }
-    const work = await prepareImport(file, diskSpec(name, size, values));
+    const spec = diskSpec(name, size, values);
+    checkSchedule(spec.schedule);
+    const work = await prepareImport(file, spec);
     void runTransfer(`Import of ${name}`, file.size, work);
   };
   const note = size > 0 && `Makes a disk of ${bytes(size)}. Zeros are not sent.`;

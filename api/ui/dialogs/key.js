@@ -3,11 +3,11 @@
 import { Copyable } from "../components/copy.js";
 import { Dialog, FormDialog, closeDialog, openDialog } from "../components/dialog.js";
 import { Checkbox, Disclosure, SelectField, TextField, useForm } from "../components/fields.js";
-import { Button, Facts } from "../components/layout.js";
+import { Button, Facts, Notice } from "../components/layout.js";
 import { useList } from "../components/pager.js";
 import { QuantityField, TIME_UNITS, valueOf } from "../components/quantity.js";
-import { send } from "../lib/api.js";
-import { absoluteTime, printable } from "../lib/format.js";
+import { exchange } from "../lib/api.js";
+import { absoluteTime, printable, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { may } from "../lib/session.js";
 import { PolicyField } from "./bucket-policy.js";
@@ -15,6 +15,7 @@ import { ShowSecret } from "./secret.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { Quantity } from "../components/quantity.js" */
+/** @import { View } from "../lib/html.js" */
 
 const ALL_BUCKETS = {
   warning: "No bucket is listed, so this key opens every bucket of its owner, also future ones.",
@@ -43,10 +44,15 @@ function endOf(lifetime) {
   throw new Error("The expiry is too far away. Leave it empty for a key that never expires.");
 }
 
-/** @param {Api.AccessKey & { secret?: string | null }} key */
-function showCreated({ secret, ...key }) {
-  if (key.issuer) return openDialog(ShowKey, { accessKey: key });
+/**
+ * The warnings are shown in the dialog, which would cover a toast.
+ * @param {{ json: Api.AccessKey & { secret?: string | null }, warnings: string[] }} answer
+ */
+function showCreated({ json: { secret, ...key }, warnings }) {
+  const notices = warnings.map((text) => html`<${Notice} tone="warn">${sentence(text)}<//>`);
+  if (key.issuer) return openDialog(ShowKey, { accessKey: key, notices });
   openDialog(ShowSecret, {
+    notices,
     title: `Access key ${key.name}`,
     text: "Give these to an S3 client. A Swift client takes them as its user and its key.",
     label: "the access key",
@@ -83,7 +89,7 @@ export function CreateKey() {
       issuer: issuer || null,
       subjects: subjects.length > 0 ? subjects : undefined,
     };
-    showCreated(await send("POST", "/keys", key));
+    showCreated(await exchange("POST", "/keys", key));
   };
   return html`<${FormDialog} title="Create an access key" action="Create key" wide
     question=${buckets.length === 0 && !policy && ALL_BUCKETS} onSubmit=${create}>
@@ -116,12 +122,13 @@ export function CreateKey() {
   <//>`;
 }
 
-/** @param {{ accessKey: Api.AccessKey }} props */
-export function ShowKey({ accessKey: key }) {
+/** @param {{ accessKey: Api.AccessKey, notices?: View }} props */
+export function ShowKey({ accessKey: key, notices }) {
   const lines = (/** @type {string[]} */ texts) =>
     texts.map((text) => html`<div>${printable(text)}</div>`);
   return html`<${Dialog} title="Access key ${key.name}" wide>
     <div class="dialog-body">
+      ${notices}
       ${
         key.issuer &&
         html`<p>

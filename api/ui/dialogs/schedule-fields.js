@@ -35,6 +35,18 @@ export function scheduleOf({ backup, every, keep }) {
   return { every_seconds: valueOf(every) || 0, keep_seconds: valueOf(keep) || 0 };
 }
 
+/**
+ * Throws if the cluster would refuse the schedule. An import sets it only after the upload.
+ * @param {Api.SnapshotSchedule | null} [schedule]
+ */
+export function checkSchedule(schedule) {
+  if (!schedule) return;
+  if (schedule.every_seconds < 1) throw new Error("Snapshots must be at least a second apart.");
+  if (schedule.keep_seconds < schedule.every_seconds) {
+    throw new Error("Scheduled snapshots must be kept for at least one interval.");
+  }
+}
+
 /** @param {{ form: Form<ScheduleValues> }} props */
 export function ScheduleFields({ form: { values, bind } }) {
   const schedule = scheduleOf(values);

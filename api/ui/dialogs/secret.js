@@ -5,10 +5,13 @@ import { Dialog, closeDialog } from "../components/dialog.js";
 import { Button, Notice } from "../components/layout.js";
 import { html } from "../lib/html.js";
 
-/** @param {{ title: string, text: string, label: string, secret: string }} props */
-export function ShowSecret({ title, text, label, secret }) {
+/** @import { View } from "../lib/html.js" */
+
+/** @param {{ title: string, text: string, label: string, secret: string, notices?: View }} props */
+export function ShowSecret({ title, text, label, secret, notices }) {
   return html`<${Dialog} title=${title}>
     <div class="dialog-body">
+      ${notices}
       <p>${text}</p>
       <${Copyable} label=${label} text=${secret} />
       <${Notice} tone="warn">Copy it now. It is not shown again.<//>

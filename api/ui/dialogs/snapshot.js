@@ -22,6 +22,7 @@ import { SLOW_POLL_MS, useResource } from "../lib/resource.js";
 import { link, navigate } from "../lib/router.js";
 import { seen, sendIf } from "../lib/seen.js";
 import { snapshotLabel, snapshotPath, timedName } from "../lib/snapshots.js";
+import { shrinkQuestion } from "./questions.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { FieldProps } from "../components/fields.js" */
@@ -165,7 +166,8 @@ export function RevertDisk({ disk, snapshot }) {
     return `${verb} ${disk.name} to ${snapshot.name}.${undo}`;
   };
   return html`<${FormDialog} title="Revert ${disk.name} to ${snapshot.name}?" action="Revert disk"
-    danger disabled=${Boolean(obstacle)} onSubmit=${revert}>
+    danger disabled=${Boolean(obstacle)} question=${shrinkQuestion(now, snapshot)}
+    onSubmit=${revert}>
     <p>
       The disk gets back its contents of ${absoluteTime(snapshot.created_at)}. All snapshots stay.
     </p>

@@ -191,7 +191,7 @@ function accessNotice(disk, { message, command }) {
 
 /** @param {Api.DiskDetails} disk */
 function problemsOf({ replication: copies, faulty_sources: sources, condition, warnings }) {
-  const problems = warnings.map((text) => ["info", text]);
+  const problems = warnings.map((text) => ["warn", text]);
   const tone = condition?.health === "critical" ? "bad" : "warn";
   const blocked = condition ? [[tone, condition.message]] : [];
   if (!copies) return [...blocked, ...problems];
