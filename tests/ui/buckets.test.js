@@ -137,13 +137,14 @@ test("a notification rule is added, and a limited key shows its role but no secr
   await click("Create key");
   await fill("Name", "job");
   await fill("Expires after", "2");
-  await fill("Buckets and prefixes", `logs/${MARKUP}\n\n`);
+  await fill("Buckets and prefixes", `logs/${MARKUP}\n\nabsent`);
   await dialog.getByText("Web identity").click();
   await fill("Issuer", "https://issuer.invalid");
   await fill("Subjects", "repo:shop/*");
   await dialog.getByRole("button", { name: "Create key" }).click();
   await dialog.getByText("AWS_ROLE_ARN=arn:aws:iam::shop:role/job").waitFor();
   assert.doesNotMatch(await dialog.innerText(), /AWS_SECRET/);
+  await dialog.getByText("the bucket absent, which its owner does not have").waitFor();
   await submit("Done");
   const row = page.getByRole("row").filter({ hasText: `Only logs/${MARKUP}` });
   await row.getByText("in 48 h").waitFor();
