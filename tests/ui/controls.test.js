@@ -54,19 +54,20 @@ test("a double click sends one request, whether the answer is fast or slow", asy
 });
 
 test("the focus stays in its card when the focused row goes", async () => {
-  await api("POST", "/alerts/silences", { pattern: "focus_*", duration_seconds: 5400 });
+  await api("POST", "/alerts/silences", { pattern: "clock_*", duration_seconds: 5400 });
   await visit("alerts", "Alerts");
   await page.getByText("in 1 h 30 min").waitFor();
-  await button("End the silence of focus_*").click();
+  await button("End the silence of clock_*").click();
   await button("End", dialog).click();
   await dialog.waitFor({ state: "detached" });
-  await button("End the silence of focus_*").waitFor({ state: "detached" });
+  await button("End the silence of clock_*").waitFor({ state: "detached" });
   assert.equal(await page.locator(":focus h2").innerText(), "Silences");
 });
 
 test("a refusal names no flag and no query parameter", async () => {
   await api("POST", "/tenants", { name: "leaver" });
   await api("POST", "/disks", { name: "left", size_bytes: 2 ** 20, tenant: "leaver" });
+  await api("POST", "/snapshots", { name: "last", disks: ["left"] });
   await api("DELETE", "/disks/left");
   await visit("tenants", "Tenants");
   await button("Delete leaver").click();
