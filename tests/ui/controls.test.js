@@ -83,7 +83,7 @@ test("a standby bucket offers no change", async () => {
   await script(/\/buckets\/copied$/, () => ({ ...bucket, mirror: { name: "m", standby: true } }));
   for (const tab of ["", "configuration", "notifications"]) {
     await visit(`buckets/copied?tab=${tab}`, "copied");
-    const name = /^(Upload|Quotas|Delete|Add|Edit|Set|Enable)/;
+    const name = /^(Try|Upload|Quotas|Delete|Add|Edit|Set|Enable)/;
     assert.deepEqual(await page.getByRole("button", { name }).allInnerTexts(), []);
   }
   await visit("damage", "Damage");

@@ -9,6 +9,7 @@ import { session } from "../lib/session.js";
 import { Store, useStore } from "../lib/store.js";
 import { Checkbox } from "./fields.js";
 import { Button, Facts, Notice } from "./layout.js";
+import { withCommands } from "./prose.js";
 import { toast } from "./toasts.js";
 
 /** @import { View } from "../lib/html.js" */
@@ -57,7 +58,7 @@ function ConflictNotice({ conflict, overwrite, onOverwrite }) {
   const onClick = canOverwrite ? onOverwrite : restart(conflict);
   return html`<${Notice} tone="bad">
     <div class="stack tight conflict">
-      <p>${conflict.message}</p>
+      <p>${withCommands(conflict.message)}</p>
       ${rows.length > 0 && html`<${Facts} rows=${rows} />`}
       ${onClick && html`<div><${Button} kind="small" onClick=${onClick}>${label}<//></div>`}
     </div>
@@ -132,7 +133,7 @@ function Consent({ warning, ...field }) {
   useLayoutEffect(() => element.current?.querySelector("input")?.focus(), []);
   return html`<${Notice} tone="warn">
     <div ref=${element} class="stack tight">
-      <p id=${id}>${warning}</p>
+      <p id=${id}>${withCommands(warning)}</p>
       <${Checkbox} aria-describedby=${id} ...${field} />
     </div>
   <//>`;

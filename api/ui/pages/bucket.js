@@ -82,6 +82,13 @@ function Tabs({ bucket }) {
 /** @param {{ bucket: Api.BucketDetails }} props */
 function Contents({ bucket }) {
   const prefix = useStore(route).query.get("prefix") ?? "";
+  if (bucket.mirror?.standby) {
+    return html`<${Card}>
+      <${Empty} icon="bucket" tone="info" title="A standby does not show its objects">
+        Promote its mirror, or look at the clone that a drill makes.
+      <//>
+    <//>`;
+  }
   const objects = may("provision")
     ? html`<${Objects} key=${prefix} bucket=${bucket} prefix=${prefix} />`
     : html`<${Card}><${Empty} icon="lock" title="Your role does not show objects" /><//>`;

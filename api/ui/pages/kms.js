@@ -3,6 +3,7 @@
 import { FormDialog, openDialog } from "../components/dialog.js";
 import { Checkbox, TextField, useForm } from "../components/fields.js";
 import { Button, Card, Facts, Notice, Page, statusBadge } from "../components/layout.js";
+import { withCommands } from "../components/prose.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { send } from "../lib/api.js";
@@ -56,7 +57,8 @@ function details({ master_key: master, rotating_to: next, keys_in_use: keys, nod
   const use = (/** @type {Api.MasterKeyUse} */ { name, key_rings: rings }) =>
     html`<div><code>${name}</code> for ${plural(rings, "key ring")}</div>`;
   const former = secrets?.under_former_keys ?? [];
-  const service = (/** @type {Api.KmsNode} */ it) => twoLines(it.service ?? UNKNOWN, it.problem);
+  const service = (/** @type {Api.KmsNode} */ { service: name, problem }) =>
+    twoLines(name ?? UNKNOWN, problem && withCommands(problem));
   const stored = secrets && `${count(secrets.wrapped)} wrapped, ${count(secrets.clear)} not`;
   return html`
     ${next && html`<${Notice} tone="warn">Rotate again to finish the change to ${next}.<//>`}

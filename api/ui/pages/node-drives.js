@@ -1,6 +1,7 @@
 // The drives of a node's machine: their pools and their SMART health.
 
 import { Ago, Card, Notice, statusBadge } from "../components/layout.js";
+import { withCommands } from "../components/prose.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { path } from "../lib/api.js";
@@ -42,7 +43,7 @@ function reading({ checked, temperature_celsius: heat, power_on_hours: hours, ..
 /** @param {Api.Drive} drive */
 function health({ health: verdict, health_reason: reason }) {
   return html`${statusBadge(HEALTH[verdict])}
-    ${reason && html`<div class="muted small">${reason}</div>`}`;
+    ${reason && html`<div class="muted small">${withCommands(reason)}</div>`}`;
 }
 
 /**
@@ -73,7 +74,7 @@ function list({ drives, unreported }) {
   const reason = unreported.length > 0 && `${sentence(unreported[0].reason)}.`;
   if (drives.length === 0) {
     const title = reason ? "The node has not reported its drives" : "The node finds no drives";
-    return html`<${Empty} icon="drive" title=${title}>${reason}<//>`;
+    return html`<${Empty} icon="drive" title=${title}>${reason && withCommands(reason)}<//>`;
   }
   return html`${reason && html`<${Notice} tone="warn">${reason}<//>`}${driveTable(drives)}`;
 }

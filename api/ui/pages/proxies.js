@@ -3,6 +3,7 @@
 import { confirmAction } from "../components/dialog.js";
 import { Button, Card, Page, statusBadge } from "../components/layout.js";
 import { usePages } from "../components/pager.js";
+import { withCommands } from "../components/prose.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { path, send } from "../lib/api.js";
@@ -29,7 +30,7 @@ function members(pair) {
   return pair.members.map(
     ({ id, name, role, problem }) => html`<div class="row" key=${id}>
       <a href=${link("nodes", id)}>${name}</a>${statusBadge(PAIR_ROLES[role])}
-      <span class="muted">${problem}</span>
+      <span class="muted">${problem && withCommands(problem)}</span>
     </div>`,
   );
 }
