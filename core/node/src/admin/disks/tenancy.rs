@@ -7,9 +7,9 @@ use futures_util::FutureExt as _;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_pages::root::check_policy_change;
 use hedgerow_protocol::{
-    AccessRules, ClassRecord, DISK_NAME_BYTES_MAX, DISK_PAGE_MAX, DiskEdit, DiskEntries, DiskRange,
-    DiskReport, DiskTenancy, Extensions, LEVEL_GUARDS, NewDisk, PolicyChange, RootCommand,
-    TAG_OPEN_ON_PURPOSE, TenancyAnswer, TenancyCommand, TenancyQuery, TenancyReply,
+    AccessRules, ClassRecord, DISK_NAME_BYTES_MAX, DISK_PAGE_MAX, DiskEdit, DiskEntries, DiskEntry,
+    DiskRange, DiskReport, DiskTenancy, Extensions, LEVEL_GUARDS, NewDisk, PolicyChange,
+    RootCommand, TAG_OPEN_ON_PURPOSE, TenancyAnswer, TenancyCommand, TenancyQuery, TenancyReply,
 };
 
 use super::buckets::check_no_access_rules;
