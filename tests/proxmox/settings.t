@@ -90,6 +90,29 @@ subtest "a disk admits only the Proxmox cluster's hosts" => sub {
     ok(!$storage->io($volume, 'read 0 4k'), 'which keep this host out');
 };
 
+subtest "a host that holds a pair's address keeps its access after a failover" => sub {
+    my $pair   = TestStorage->add('pair', portals => (split(/,/, $ENV{NODE_PORTALS}))[0]);
+    my $volume = $pair->allocate(100);
+    my $ranges = sub ($virtual) {
+        my $ask = PVE::Storage::Custom::Hedgerow::Api->can('ask');
+        local *PVE::Storage::Custom::Hedgerow::Api::ask = sub ($api, $method, $path, @options) {
+            return $ask->($api, $method, $path, @options) if $path !~ m{/paths\z};
+            my $portal = { address => "$virtual:3260", nodes => ['a', 'b'], state => 'active' };
+            return { code => '', body => { paths => [$portal] } };
+        };
+        local *PVE::Storage::Custom::Hedgerow::Portals::portal_answers = sub (@) { 1 };
+        $pair->call('activate_volume', $volume);
+        return join(' ', sort $pair->disk($volume)->{access}{ip_ranges}->@*);
+    };
+    is($ranges->('127.0.0.50'), '127.0.0.1/32 127.0.0.50/32', 'another host has the address');
+
+    # This host reaches 127.0.0.1 from that address, as it does a virtual address that it holds.
+    local $pair->{scfg}{'hedgerow-portals'} = '127.0.0.1';
+    local $PVE::Tools::ADDRESSES = '[{"addr_info": [{"local": "198.51.100.1"}]}, {}, '
+        . '{"addr_info": [{"local": "192.0.2.1"}, {}, {"local": "127.0.0.1"}]}]';
+    is($ranges->('127.0.0.1'), '127.0.0.1/32 192.0.2.1/32', 'this host has it');
+};
+
 subtest 'removing the storage removes its files, and keeps its disks' => sub {
     $storage->call('on_delete_hook');
     is_deeply([glob("$PRIVATE/settings.*")], [], 'files');

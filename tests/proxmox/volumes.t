@@ -74,14 +74,27 @@ subtest "a storage neither lists nor frees another's disks" => sub {
 subtest 'a volume in use is not freed, and a freed name gives an empty volume' => sub {
     my $kill  = $storage->guest('vm-100-disk-1');
     my $error = error_of {
-        local $PVE::Storage::Custom::Hedgerow::Disks::RELEASE_SECONDS = 0;
-        $storage->call('free_image', 'vm-100-disk-1');
+        local $PVE::Storage::Custom::Hedgerow::Release::SECONDS = 0;
+        $storage->free('vm-100-disk-1');
     };
     like($error, qr/still in use by iqn/);
-    $kill->();
-    $storage->call('free_image', 'vm-100-disk-1');
+    my $unlocks = 0;
+    local $PVE::Storage::Plugin::AFTER_UNLOCK = sub { $kill->() if !$unlocks++ };
+    $storage->free('vm-100-disk-1');
+    cmp_ok($unlocks, '>', 1, "a deletion waits for the guest outside the storage's lock");
     is($storage->allocate(100), 'vm-100-disk-1', 'the same name');
     ok($storage->io('vm-100-disk-1', 'read -P 0 0 8M'), 'zeros');
+};
+
+subtest 'a held snapshot ends a deletion at once, without the advice to force' => sub {
+    my $volume    = $storage->allocate(300);
+    my $snapshots = '/disks/' . $storage->disk_name($volume) . '/snapshots';
+    $storage->call('volume_snapshot', $volume, 'one');
+    $storage->api('PUT', "$snapshots/pve.one/holds/audit");
+    my $unlocks = 0;
+    local $PVE::Storage::Plugin::AFTER_UNLOCK = sub { $unlocks++ };
+    like(error_of { $storage->free($volume) }, qr/is held by audit [(]held[)]$/);
+    is($unlocks, 1, 'one attempt');
 };
 
 done_testing();

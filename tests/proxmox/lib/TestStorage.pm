@@ -11,6 +11,7 @@ use Exporter   qw(import);
 use File::Temp qw(tempdir);
 use IPC::Open3 qw(open3);
 use List::Util qw(any);
+use POSIX      ();
 
 use PVE::Storage::Custom::HedgerowPlugin;
 
@@ -34,6 +35,7 @@ delete @ENV{qw(BASH_ENV CDPATH ENV IFS)};
 my $FOLDER = tempdir('storage-XXXXXX', DIR => '.', CLEANUP => 1);
 $PVE::Storage::Custom::Hedgerow::Settings::PRIVATE_FOLDER = "$FOLDER/private";
 $PVE::Storage::Custom::Hedgerow::Settings::INITIATOR_FILE = "$FOLDER/initiator";
+$PVE::Storage::Custom::Hedgerow::Claims::FOLDER           = "$FOLDER/claims";
 PVE::Tools::file_set_contents("$FOLDER/initiator", "InitiatorName=iqn.2026-01.test:pve-1\n");
 
 # The storages of storage.cfg, by their IDs.
@@ -87,6 +89,28 @@ sub guest ($self, $volname) {
     readline($output) =~ /wrote/ or die "qemu-io cannot write to $path\n";
     wait_until(sub { $self->disk($volname)->{clients}->@* });
     return sub { kill('KILL', $pid); waitpid($pid, 0); close($input); close($output) };
+}
+
+# Starts a task that has activated the snapshot, and returns a function that kills it.
+sub task ($self, $volname, $snapname) {
+    pipe(my $reader, my $writer) or die "cannot make a pipe: $!\n";
+    my $pid = fork() // die "cannot fork: $!\n";
+    if (!$pid) {
+        syswrite($writer, error_of(sub { $self->call('activate_volume', $volname, $snapname) }));
+        close($writer);
+        sleep($WAIT_SECONDS);
+        POSIX::_exit(0);
+    }
+    close($writer);
+    my $error = readline($reader);
+    die "the task has failed: $error\n" if $error ne 'no error';
+    return sub { kill('KILL', $pid); waitpid($pid, 0) };
+}
+
+# As Proxmox frees a volume.
+sub free ($self, $volname) {
+    my $free = sub { $self->call('free_image', $volname) };
+    return $PLUGIN->cluster_lock_storage($self->{id}, 1, undef, $free);
 }
 
 # A request of an operator, outside Proxmox.

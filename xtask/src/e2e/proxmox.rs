@@ -16,9 +16,10 @@ use crate::{dist, repository};
 /// Each wait of a test has a limit of its own; this one ends a test that hangs.
 const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Each has storages of its own, so they run side by side.
-const INDEPENDENT_TESTS: [&str; 5] = [
+const INDEPENDENT_TESTS: [&str; 6] = [
     "volumes.t",
     "snapshots.t",
+    "exports.t",
     "streams.t",
     "settings.t",
     "lost-answers.t",

@@ -4,8 +4,10 @@ package PVE::INotify;
 
 use v5.36;
 
+our $NAME = 'pve-1';
+
 sub nodename () {
-    return 'pve-1';
+    return $NAME;
 }
 
 1;

@@ -1,10 +1,19 @@
 package PVE::Tools;
 
-# A stand-in for Proxmox's functions that read and write a whole file.
+# A stand-in for Proxmox's functions that read and write a whole file, and run a command.
 
 use v5.36;
 
 use autodie;
+
+# What `ip -json address show` prints, which is the only command that the tests reach.
+our $ADDRESSES = '[]';
+
+sub run_command ($command, %options) {
+    die "there is no stand-in for @$command\n" if $command->[0] ne 'ip';
+    $options{outfunc}->($ADDRESSES);
+    return 0;
+}
 
 sub file_get_contents ($path) {
     open(my $file, '<', $path);

@@ -13,6 +13,7 @@ use List::Util qw(any min);
 
 use PVE::Storage::Custom::Hedgerow::Api   qw(random_hex route);
 use PVE::Storage::Custom::Hedgerow::Names qw(parse_volume);
+use PVE::Storage::Custom::Hedgerow::Release;
 use PVE::Storage::Custom::Hedgerow::Settings;
 use PVE::Storage::Custom::Hedgerow::Space;
 use PVE::Storage::Custom::Hedgerow::Stream;
@@ -25,7 +26,10 @@ my $CHANGE_SECONDS = 50;
 my $QUERY_SECONDS  = 15;
 
 # A path can do without the cluster's answer.
-my $PATH_SECONDS  = 4;
+my $PATH_SECONDS = 4;
+
+# A sweep holds up pvestatd or a guest's stop, and the next sweep goes on with what is left.
+my $SWEEP_SECONDS = 4;
 my $STREAM_FORMAT = 'raw+size';
 
 # For each feature, the kinds of volume that have it.
@@ -158,8 +162,17 @@ sub deactivate_storage (@) {
     return 1;
 }
 
+# pvestatd calls it every 10 s. Nothing else tells the plug-in that a task has ended.
 sub status ($class, $storeid, $scfg, @) {
-    return (PVE::Storage::Custom::Hedgerow::Space::report(_settings($storeid, $scfg)), 1);
+    my @space = PVE::Storage::Custom::Hedgerow::Space::report(_settings($storeid, $scfg));
+    _volumes($storeid, $scfg, $SWEEP_SECONDS)->exports->sweep;
+    return (@space, 1);
+}
+
+# Proxmox frees, renames and makes a template under this lock.
+sub cluster_lock_storage ($class, @arguments) {
+    my $change = sub { $class->SUPER::cluster_lock_storage(@arguments) };
+    return PVE::Storage::Custom::Hedgerow::Release::repeat_locked($change);
 }
 
 sub list_images ($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
@@ -265,7 +278,7 @@ sub activate_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) {
 }
 
 sub deactivate_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) {
-    _volumes($storeid, $scfg)->deactivate($volname, $snapname);
+    _volumes($storeid, $scfg, $SWEEP_SECONDS)->deactivate($volname, $snapname);
     return 1;
 }
 

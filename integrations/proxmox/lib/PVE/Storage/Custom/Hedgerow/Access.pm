@@ -38,15 +38,16 @@ sub initial_rules ($self) {
     my @ranges   = $settings->ip_ranges;
     if (!@ranges) {
         my @portals = -e $self->_own_file ? () : ($settings->portals, $settings->default_portals);
-        @ranges = ($self->_recorded, $self->_sources(@portals));
+        my @sources = map { PVE::Storage::Custom::Hedgerow::Portals::sources_for($_) } @portals;
+        @ranges = ($self->_recorded, @sources);
     }
     return { ip_ranges => [$self->_limited(@ranges)] };
 }
 
-# Lets this host, and all other recorded hosts, reach the disk through these portals.
-sub grant ($self, $disk, @portals) {
+# Lets this host reach the disk from these addresses, and all other hosts from their recorded ones.
+sub grant ($self, $disk, @sources) {
     my ($api, $path) = ($self->{api}, route('disks', $disk->{name}));
-    $self->_record(@portals) if !$self->{settings}->ip_ranges;
+    $self->_record(@sources) if !$self->{settings}->ip_ranges;
     for (1 .. $ATTEMPTS_MAX) {
         my @present = sort map { _plain($_) } $disk->{access}{ip_ranges}->@*;
         my @wanted  = $self->_wanted($disk, @present);
@@ -113,9 +114,9 @@ sub _own_file ($self) {
     return $self->{settings}->hosts_folder . "/$host";
 }
 
-sub _record ($self, @portals) {
+sub _record ($self, @sources) {
     my $file = $self->_own_file;
-    my $text = join('', map { "$_\n" } $self->_limited($self->_sources(@portals)));
+    my $text = join('', map { "$_\n" } $self->_limited(@sources));
     return if -e $file && PVE::Tools::file_get_contents($file) eq $text;
     PVE::Tools::file_set_contents($file, $text, oct('600'));
     return;
@@ -129,10 +130,6 @@ sub _recorded ($self) {
     closedir($listing);
     @hosts = grep { $members->{$_} } @hosts if $members && %$members;
     return map { split(' ', PVE::Tools::file_get_contents("$folder/$_")) } @hosts;
-}
-
-sub _sources ($self, @portals) {
-    return map { PVE::Storage::Custom::Hedgerow::Portals::source_address($_) } @portals;
 }
 
 sub _plain ($range) {

@@ -72,8 +72,8 @@ sub extend ($self, $seconds) {
     return;
 }
 
-sub is_expired ($self) {
-    return now() >= $self->{deadline};
+sub seconds_left ($self) {
+    return $self->{deadline} - now();
 }
 
 # Waits before a retry. Returns false if the deadline leaves no time for a retry.
@@ -168,7 +168,7 @@ sub _ask_each_node ($self, $request, $failures) {
     my $cluster = "@{$self->{urls}}";
     my @waiting = uniq($preferred{$cluster} // (), $self->{urls}->@*);
     my (%running, $next_start);
-    while ((@waiting || %running) && (my $seconds = $self->{deadline} - now()) > 0) {
+    while ((@waiting || %running) && (my $seconds = $self->seconds_left) > 0) {
         if (!@waiting && now() >= $next_start) {
             last if !$request->{is_hedged};
 
@@ -226,9 +226,15 @@ sub _decode ($response, $request) {
     }
     return {
         code         => $body->{code},
-        detail       => _one_line($body->{detail} // ''),
+        detail       => _for_users($body->{code}, _one_line($body->{detail} // '')),
         is_transient => $status >= 500 || ($TRANSIENT{ $body->{code} } && $status != 412),
     };
+}
+
+# Leaves out the advice to force, or to set a parameter of the API: Proxmox's users can do neither.
+sub _for_users ($code, $detail) {
+    return $detail =~ s/[:;] .*//r if $code eq 'force_required' || $code eq 'held';
+    return $detail =~ s/ [(]REST: [^)]*[)]//gr;
 }
 
 sub _one_line ($text) {

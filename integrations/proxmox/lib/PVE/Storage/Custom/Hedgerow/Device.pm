@@ -15,6 +15,7 @@ use PVE::Tools ();
 
 use PVE::Storage::Custom::Hedgerow::Api   qw(now);
 use PVE::Storage::Custom::Hedgerow::Names qw(target_name);
+use PVE::Storage::Custom::Hedgerow::Release;
 
 my $ISCSIADM        = '/usr/sbin/iscsiadm';
 my $ISCSIADM_LEGACY = '/sbin/iscsiadm';
@@ -56,7 +57,7 @@ sub connect_to ($self, $choose_portal) {
     my $session = $self->_session;
 
     # A session that was left behind at a node which is now down would block its next user.
-    if ($session && _read("$session/state") ne 'LOGGED_IN' && !$self->_is_in_use) {
+    if ($session && _read("$session/state") ne 'LOGGED_IN' && !$self->is_in_use) {
         $self->disconnect;
     }
     $self->_log_in($choose_portal->()) if !$self->is_connected;
@@ -73,7 +74,7 @@ sub connect_to ($self, $choose_portal) {
 # Does nothing if the disk is not connected, and dies if its device stays in use.
 sub disconnect ($self) {
     return if !$self->is_connected;
-    _wait($RELEASE_SECONDS, sub { !$self->_is_in_use })
+    PVE::Storage::Custom::Hedgerow::Release::wait_for($RELEASE_SECONDS, sub { !$self->is_in_use })
         or die '/dev/' . $self->_name . " ($self->{target}) is still mounted or open\n";
     $self->_iscsiadm(['--logout'],       $NO_OBJECTS);
     $self->_iscsiadm(['--op', 'delete'], $NO_OBJECTS);
@@ -138,7 +139,7 @@ sub _size_bytes ($self) {
 }
 
 # A mounted file system has a folder in /sys/fs, whichever mount namespace it is in.
-sub _is_in_use ($self) {
+sub is_in_use ($self) {
     my $name = $self->_name // return 0;
     return 1 if any { -e } bsd_glob("/sys/fs/*/$name"), bsd_glob("/sys/block/$name/holders/*");
     return any { (readlink($_) // '') eq "/dev/$name" } bsd_glob('/proc/[0-9]*/fd/*');

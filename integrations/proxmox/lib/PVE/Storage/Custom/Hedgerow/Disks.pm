@@ -9,18 +9,15 @@ package PVE::Storage::Custom::Hedgerow::Disks;
 
 use v5.36;
 
-use List::Util qw(uniq);
+use List::Util qw(min uniq);
 
-use PVE::Storage::Custom::Hedgerow::Api qw(now route);
-
-# A node releases a disk 2 s after a logout, and a dead node's lease ends after 5 s. The sessions of
-# a host that has lost power time out after 30 s.
-our $RELEASE_SECONDS = 45;
+use PVE::Storage::Custom::Hedgerow::Api qw(route);
+use PVE::Storage::Custom::Hedgerow::Release;
 
 # A deletion reports a disk in use by the second code.
 my %IN_USE = (in_use => 1, force_required => 1);
 
-# For naming the hosts after that wait, which may have used up the call's time.
+# For naming the hosts after the wait for them, which may have used up the call's time.
 my $LOOKUP_SECONDS = 4;
 
 # A revert moves no data, but visits the disk's whole map.
@@ -66,15 +63,12 @@ sub remove ($self, $name) {
     return 1;
 }
 
-# Deletes the disk unless a host still uses it after $seconds.
-sub remove_if_unused ($self, $name, $seconds) {
-    my ($api, $deadline) = ($self->{api}, now() + $seconds);
-    while ($self->find($name)) {
-        my $answer = $api->ask('DELETE', route('disks', $name));
-        $api->check($answer, 'not_found', keys %IN_USE);
-        last if !$IN_USE{ $answer->{code} } || now() >= $deadline || !$api->pause;
-    }
-    return;
+# Deletes the disk unless a host uses it. Returns whether the disk is gone.
+sub remove_if_unused ($self, $name) {
+    return 1 if !$self->find($name);
+    my $answer = $self->{api}->ask('DELETE', route('disks', $name));
+    $self->{api}->check($answer, 'not_found', keys %IN_USE);
+    return !$IN_USE{ $answer->{code} };
 }
 
 sub rename_to ($self, $name, $new_name) {
@@ -154,12 +148,14 @@ sub _post_new ($self, $path, $fields) {
 
 # Repeats a request while the disk is in use, since Proxmox may have stopped its guest just now.
 sub _when_released ($self, $name, @request) {
-    my ($api, $deadline) = ($self->{api}, now() + $RELEASE_SECONDS);
-    my $answer = $api->ask(@request);
-    while ($IN_USE{ $answer->{code} } && now() < $deadline && $api->pause) {
+    my ($api, $answer) = ($self->{api});
+    my $limit       = $PVE::Storage::Custom::Hedgerow::Release::SECONDS;
+    my $seconds     = min($limit, $api->seconds_left - $LOOKUP_SECONDS);
+    my $is_released = sub {
         $answer = $api->ask(@request);
-    }
-    return $answer if !$IN_USE{ $answer->{code} };
+        return !$IN_USE{ $answer->{code} };
+    };
+    return $answer if PVE::Storage::Custom::Hedgerow::Release::wait_for($seconds, $is_released);
 
     $api->extend($LOOKUP_SECONDS);
     my @hosts = uniq(map { $_->{name} } (($self->find($name) // {})->{clients} // [])->@*);

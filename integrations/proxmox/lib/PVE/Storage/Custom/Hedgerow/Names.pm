@@ -56,19 +56,20 @@ sub volume_name ($namespace, $disk_name) {
     return $name =~ s/[.](.)/$1 =~ tr{a-z01}{A-Z_.}r/ger;
 }
 
-# The read-only clone through which hosts read a snapshot.
-sub export_name ($namespace, $volname, $snapname) {
-    return export_prefix($volname) . _digest(snapshot_name($snapname)) . ".$namespace";
+# The read-only clone through which a host reads a snapshot.
+sub export_name ($namespace, $volname, $snapname, $host) {
+    return export_prefix($volname, $snapname) . _digest($host) . ".$namespace";
 }
 
-sub export_prefix ($volname) {
-    return 'snapshot-' . _digest(parse_volume($volname)->{name}) . '-';
+# What the exports of a snapshot, or of all snapshots of the volume, begin with.
+sub export_prefix ($volname, $snapname = undef) {
+    my $prefix = 'snapshot-' . _digest(parse_volume($volname)->{name}) . '-';
+    return defined($snapname) ? $prefix . _digest(snapshot_name($snapname)) : $prefix;
 }
 
-# Returns the disk's name, untainted, if the disk exports a snapshot of the volume.
-sub export_of ($namespace, $volname, $disk_name) {
-    my $prefix = export_prefix($volname);
-    my ($name) = $disk_name =~ /\A ($prefix [0-9a-f]+ [.]\Q$namespace\E) \z/x;
+# Returns the disk's name, untainted, if the disk is an export with the prefix.
+sub export_of ($namespace, $prefix, $disk_name) {
+    my ($name) = $disk_name =~ /\A ($prefix [0-9a-f]* [.]\Q$namespace\E) \z/x;
     return $name;
 }
 
@@ -89,7 +90,8 @@ sub target_name ($disk_name) {
 }
 
 sub _digest ($text) {
-    return substr(sha256_hex($text), 0, 16);
+    my ($digest) = sha256_hex($text) =~ /\A([0-9a-f]{16})/;
+    return $digest;
 }
 
 1;

@@ -10,7 +10,10 @@ use v5.36;
 
 use Digest::SHA qw(sha256);
 use IO::Socket::IP;
-use List::Util qw(first);
+use JSON       ();
+use List::Util qw(any first);
+
+use PVE::Tools ();
 
 use PVE::Storage::Custom::Hedgerow::Api   qw(now route);
 use PVE::Storage::Custom::Hedgerow::Login qw(portal_answers);
@@ -25,13 +28,20 @@ sub new ($class, $settings, $api) {
     return bless { settings => $settings, api => $api }, $class;
 }
 
-# Reads the portals of a disk that exists, and forgets earlier probes. Returns their addresses.
+# Reads the portals of a disk that exists, and forgets earlier probes.
 sub refresh ($self, $disk_name) {
     my $paths = $self->{api}->call('GET', route('disks', $disk_name, 'paths'))->{paths};
     $self->_remember($paths);
     %probed = ();
-    my @configured = $self->{settings}->portals;
-    return @configured ? @configured : map { $_->{address} } $self->_portals($disk_name);
+    return;
+}
+
+# The addresses from which this host reaches the disk's portals, now or after a failover. While a
+# host holds a pair's address, it connects to the pair from that address.
+sub sources ($self, $disk_name) {
+    my @pairs   = grep { $_->{is_pair} } $self->_portals($disk_name);
+    my @virtual = map  { _plain($_->peerhost) } map { _route($_->{address}) } @pairs;
+    return (@virtual, map { sources_for($_) } $self->_ranked($disk_name, 0));
 }
 
 # Returns a portal that answers, or dies.
@@ -58,10 +68,33 @@ sub announce ($self, $disk_name) {
     return;
 }
 
-# The address from which this host reaches a portal, or undef without a route. It sends no packet.
-sub source_address ($portal) {
-    my $socket = IO::Socket::IP->new(PeerAddr => $portal, Proto => 'udp') or return;
-    return $socket->sockhost =~ s/%.*//r;
+# The addresses from which this host reaches a portal. If the portal's address is this host's, it
+# may move to another host, and the source is then another address of the same interface.
+sub sources_for ($portal) {
+    my $route  = _route($portal) // return;
+    my $source = _plain($route->sockhost);
+    return ($source, $route->sockhost eq $route->peerhost ? _addresses_beside($source) : ());
+}
+
+sub _addresses_beside ($own) {
+    my @command = ('ip', '-json', $own =~ /:/ ? '-6' : '-4', qw(address show scope global));
+    my $text    = '';
+    PVE::Tools::run_command(\@command, outfunc => sub ($line, @) { $text .= $line });
+    for my $interface (JSON->new->decode($text)->@*) {
+        my @entries   = ($interface->{addr_info} // [])->@*;
+        my @addresses = map { ($_->{local} // '') =~ /\A([[:xdigit:]:.]+)\z/ } @entries;
+        return @addresses if any { $_ eq $own } @addresses;
+    }
+    return;
+}
+
+# A socket with both ends of the route to a portal, or nothing without a route. It sends no packet.
+sub _route ($portal) {
+    return IO::Socket::IP->new(PeerAddr => $portal, Proto => 'udp') // ();
+}
+
+sub _plain ($address) {
+    return $address =~ s/%.*//r;
 }
 
 sub _ranked ($self, $disk_name, $vmid) {
@@ -105,7 +138,7 @@ sub _remember ($self, $paths) {
 
 sub _describe ($self, $path) {
     my $address = $self->{settings}->portal($path->{address});
-    my $route   = IO::Socket::IP->new(PeerAddr => $address, Proto => 'udp');
+    my $route   = _route($address);
     return {
         address  => $address,
         is_up    => $path->{state} ne 'unavailable'                ? 1 : 0,

@@ -27,7 +27,7 @@ sub report ($settings) {
     $api->check($timed_out{$key}{answer}) if $timed_out{$key} && now() < $timed_out{$key}{until};
     my $get = sub (@segments) {
         my $answer = $api->ask('GET', route(@segments), once => 1);
-        if ($answer->{code} eq 'unreachable' && $api->is_expired) {
+        if ($answer->{code} eq 'unreachable' && $api->seconds_left <= 0) {
             $timed_out{$key} = { until => now() + $BACKOFF_SECONDS, answer => $answer };
         }
         $api->check($answer);

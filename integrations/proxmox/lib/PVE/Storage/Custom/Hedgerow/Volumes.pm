@@ -14,10 +14,9 @@ use PVE::Storage::Custom::Hedgerow::Access;
 use PVE::Storage::Custom::Hedgerow::Api qw(number);
 use PVE::Storage::Custom::Hedgerow::Device;
 use PVE::Storage::Custom::Hedgerow::Disks;
-use PVE::Storage::Custom::Hedgerow::Names qw(
-    disk_name export_name export_of export_prefix parse_volume
-    proxmox_snapshot_name snapshot_name target_name volume_name
-);
+use PVE::Storage::Custom::Hedgerow::Exports;
+use PVE::Storage::Custom::Hedgerow::Names
+    qw(disk_name parse_volume proxmox_snapshot_name snapshot_name target_name volume_name);
 use PVE::Storage::Custom::Hedgerow::Portals;
 
 # Whatever the class says: firmware and EFI variable stores need it.
@@ -26,17 +25,16 @@ our $DESCRIPTION = 'Proxmox VE volume';
 
 my $BASE_SNAPSHOT = snapshot_name('__base__');
 
-# A node releases a disk 2 s after the last logout. A later user is another task's.
-my $EXPORT_RELEASE_SECONDS = 5;
-
 # All requests of the object together take at most $seconds.
 sub new ($class, $settings, $seconds) {
-    my $api = PVE::Storage::Custom::Hedgerow::Api->new($settings, $seconds);
+    my $api   = PVE::Storage::Custom::Hedgerow::Api->new($settings, $seconds);
+    my $disks = PVE::Storage::Custom::Hedgerow::Disks->new($settings, $api);
     return bless {
         settings  => $settings,
         namespace => $settings->namespace,
         api       => $api,
-        disks     => PVE::Storage::Custom::Hedgerow::Disks->new($settings, $api),
+        disks     => $disks,
+        exports   => PVE::Storage::Custom::Hedgerow::Exports->new($settings, $disks),
         portals   => PVE::Storage::Custom::Hedgerow::Portals->new($settings, $api),
         access    => PVE::Storage::Custom::Hedgerow::Access->new($settings, $api),
     }, $class;
@@ -50,9 +48,13 @@ sub disks ($self) {
     return $self->{disks};
 }
 
-# The disk through which hosts reach a volume, or its snapshot.
+sub exports ($self) {
+    return $self->{exports};
+}
+
+# The disk through which this host reaches a volume, or its snapshot.
 sub disk_of ($self, $volname, $snapname = undef) {
-    return export_name($self->{namespace}, $volname, $snapname) if length($snapname);
+    return $self->{exports}->name_of($volname, $snapname) if length($snapname);
     return disk_name($self->{namespace}, $volname);
 }
 
@@ -169,7 +171,7 @@ sub take_snapshot ($self, $volname, $snapname) {
 
 # A container's backup deletes its snapshot without deactivating it.
 sub remove_snapshot ($self, $volname, $snapname) {
-    $self->_remove_export($self->disk_of($volname, $snapname));
+    $self->{exports}->remove_all($volname, $snapname);
     $self->{disks}->remove_snapshot($self->disk_of($volname), snapshot_name($snapname));
     return;
 }
@@ -194,10 +196,15 @@ sub activate ($self, $volname, $snapname = undef) {
     # A clone from a snapshot activates that snapshot of the cloud-init volume, which has none.
     $snapname = undef if $volname =~ /\Avm-[0-9]+-cloudinit\z/;
     my $name = $self->disk_of($volname, $snapname);
-    my $disk = length($snapname) ? $self->_export($volname, $snapname) : $self->{disks}->get($name);
+    my $disk =
+        length($snapname)
+        ? $self->{exports}->claim($volname, $snapname, sub { $self->{access}->initial_rules })
+        : $self->{disks}->get($name);
     $self->{settings}->fail("the disk $name is being rolled back") if $disk->{reverting};
-    $self->{access}->grant($disk, $self->{portals}->refresh($name));
+    $self->{portals}->refresh($name);
+    $self->{access}->grant($disk, $self->{portals}->sources($name));
     my $portal = $self->{portals}->working($name, parse_volume($volname)->{vmid});
+
     if (my @barred = $self->{access}->barred_names($disk, $portal)) {
         # A session from before the bar would write what it has cached of the former contents.
         _device($name)->disconnect;
@@ -206,11 +213,11 @@ sub activate ($self, $volname, $snapname = undef) {
     return $portal;
 }
 
-# For a volume it asks no node, so a guest can be stopped during an outage.
+# It needs no node, so a guest can be stopped during an outage.
 sub deactivate ($self, $volname, $snapname = undef) {
-    my $name = $self->disk_of($volname, $snapname);
-    _device($name)->disconnect;
-    $self->{disks}->remove_if_unused($name, $EXPORT_RELEASE_SECONDS) if length($snapname);
+    $self->{exports}->release($volname, $snapname) if length($snapname);
+    $self->unmap_device($volname, $snapname);
+    $self->{exports}->sweep;
     return;
 }
 
@@ -226,46 +233,16 @@ sub map_device ($self, $volname, $snapname = undef) {
     return _device($name)->connect_to(sub { $self->activate($volname, $snapname) });
 }
 
+# Another task may be about to mount a snapshot's device, so that goes only with its export.
 sub unmap_device ($self, $volname, $snapname = undef) {
-    _device($self->disk_of($volname, $snapname))->disconnect;
-    return;
-}
-
-sub _export ($self, $volname, $snapname) {
-    my $snapshot = $self->{disks}->get_snapshot($self->disk_of($volname), snapshot_name($snapname));
-    my $name     = $self->disk_of($volname, $snapname);
-    if (my $export = $self->{disks}->find($name)) {
-        my $parent = $export->{parent} // { disk_id => -1 };
-        return $export
-            if $parent->{disk_id} == $snapshot->{disk_id}
-            && $parent->{snapshot_id} == $snapshot->{id};
-
-        # It shows an earlier snapshot of that name, which was deleted outside Proxmox.
-        $self->_remove_export($name);
-    }
-    my %fields = (
-        name        => $name,
-        description => "Proxmox VE reads $snapshot->{disk}\@$snapshot->{name} through this disk",
-        snapshot    => $snapshot->{name},
-        read_only   => \1,
-        access      => $self->{access}->initial_rules,
-    );
-    return $self->{disks}->ensure_clone(\%fields, $self->disk_of($volname));
-}
-
-sub _remove_export ($self, $name) {
-    _device($name)->disconnect;
-    $self->{disks}->remove($name);
+    _device($self->disk_of($volname))->disconnect if !length($snapname);
     return;
 }
 
 # Removes what depends on the volume's name: its device on this host, and its snapshots' exports.
 sub _release ($self, $volname) {
     _device($self->disk_of($volname))->disconnect;
-    for my $disk ($self->{disks}->search(export_prefix($volname))) {
-        my $name = export_of($self->{namespace}, $volname, $disk->{name}) // next;
-        $self->_remove_export($name);
-    }
+    $self->{exports}->remove_all($volname);
     return;
 }
 
