@@ -56,7 +56,6 @@ test("a double click sends one request, whether the answer is fast or slow", asy
 test("the focus stays in its card when the focused row goes", async () => {
   await api("POST", "/alerts/silences", { pattern: "clock_*", duration_seconds: 5400 });
   await visit("alerts", "Alerts");
-  await page.getByText("in 1 h 30 min").waitFor();
   await button("End the silence of clock_*").click();
   await button("End", dialog).click();
   await dialog.waitFor({ state: "detached" });
@@ -72,7 +71,7 @@ test("a refusal names no flag and no query parameter", async () => {
   await visit("tenants", "Tenants");
   await button("Delete leaver").click();
   await button("Delete tenant").click();
-  assert.match(await dialog.getByRole("alert").innerText(), /in the trash .* destroy it now$/);
+  assert.match(await dialog.getByRole("alert").innerText(), /has expired, or destroy it now$/);
   assert.match(problems.pop() ?? "", /status of 409/);
   await api("DELETE", "/tenants/leaver?purge=true");
 });

@@ -146,7 +146,7 @@ test("a restore keeps its tenant and rules, and another tenant needs a choice", 
     if (tenant === null) {
       await dialog.getByLabel("Tenant", { exact: true }).selectOption("None");
       await button("Restore", dialog).click();
-      await dialog.getByText("Give it rules, or choose to keep or remove").waitFor();
+      await dialog.getByText(/access rules, keep them, or drop them to close it$/).waitFor();
       await dialog.getByLabel("The original's access").selectOption("keep");
     }
     await button("Restore", dialog).click();
