@@ -26,7 +26,8 @@ function startSite(name, number) {
   // The runner reports these logs after a failure, and searches them for panics.
   mkdirSync(join(FOLDER, "logs"), { recursive: true });
   const log = openSync(join(FOLDER, `logs/${name}.log`), "a");
-  const node = spawn(PROGRAM, ["node"], { env, stdio: ["ignore", log, log] });
+  const stdio = ["ignore", log, log];
+  const node = spawn(PROGRAM, ["node", "--config", env.HEDGEROW_CONFIG], { env, stdio });
   process.on("exit", () => node.kill("SIGKILL"));
   const ask = (line) => JSON.parse(run(`${line} --json`));
   return { origin: `https://${host}:7480`, node, run, ask };
