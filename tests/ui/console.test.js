@@ -251,6 +251,7 @@ step("a backup schedule is set, and says why its backup has failed", async () =>
   await row.getByText("Not a directory").waitFor({ timeout: 60_000 });
   const { schedule } = (await (await api("GET", "/backup-schedules")).json()).items[0];
   assert.deepEqual([schedule.every_seconds, schedule.at_seconds], [86_400, 9000]);
+  assert.match(await row.innerText(), /The newest 7\s+(in \d|now|running)/);
   await visit(`disks/${SHARE}`, SHARE);
   await page.getByText("Last good: None").waitFor();
 });
@@ -378,6 +379,8 @@ step("a tenant sees only its own disks, and is signed out once its token is revo
   assert.equal(await page.getByRole("link", { name: "Backups" }).count(), 0);
   await visit("", "Dashboard");
   await visit("disks/acme-1", "acme-1");
+  await visit("audit?action=create", "Audit log");
+  assert.match(await page.locator("tbody").innerText(), /^disk.create acme-1\n(?!.*create)/s);
   assert.deepEqual(problems, []);
   await api("DELETE", "/tokens/acme");
   await page.getByRole("alert").getByText("You were signed out").waitFor();

@@ -244,6 +244,7 @@ test("deleting several disks names their holds, and keeps held and protected one
   await button("Protection").click();
   assert.deepEqual(await results("Save"), ["Protected."]);
   await page.reload();
+  await page.getByRole("row", { name: /many-d Protected/ }).waitFor();
   await page.getByLabel("Select all").check();
   await button("Delete").click();
   await dialog.getByText("This deletes 1 snapshot held by audit").waitFor();

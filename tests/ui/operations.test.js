@@ -69,6 +69,29 @@ test("the command line takes a credential that the browser has made", async () =
   assert.throws(() => ask("disk create no 1GiB --credential laptop.pem"), /has the role viewer/);
 });
 
+test("an operator revokes a host's certificate, and the audit log finds its name", async () => {
+  hedgerow("cluster host-certificate create web-1");
+  const [secret] = /hrt_\S+/.exec(hedgerow("token create ops --role operator"));
+  const tab = await page.context().newPage();
+  await tab.goto(`${origin}/#token=${secret}`);
+  await tab.getByRole("link", { name: "Credentials" }).click();
+  await tab.getByRole("button", { name: "Revoke web-1" }).click();
+  assert.equal(await tab.getByRole("button", { name: "Create credential" }).count(), 0);
+  await tab.getByRole("dialog").getByRole("button", { name: "Revoke" }).click();
+  await tab.getByText("Revoked web-1.").waitFor();
+  await tab.close();
+  await visit("audit?action=host-certificate.revoke", "Audit log");
+  assert.match(await page.locator("tbody").innerText(), /^host-certificate.revoke web-1\s+serial=/);
+});
+
+test("a node in maintenance says when that ends", async () => {
+  hedgerow("cluster maintenance node-2 --for 2h --force");
+  assert.match(hedgerow("status"), /maintenance until 20/);
+  await visit("nodes", "Nodes");
+  await page.locator(".server", { hasText: /node-2.*Maintenance ends in (2 h|1 h 5)/s }).waitFor();
+  hedgerow("cluster maintenance node-2 --off");
+});
+
 test("mail says why it fails, and arrives with the right password", async () => {
   await visit("alerts", "Alerts");
   await button("Set up mail").click();

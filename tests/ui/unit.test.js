@@ -37,6 +37,7 @@ import { DEFAULT_POLICY, policyName } from "../../api/ui/lib/labels.js";
 import { nextLoss } from "../../api/ui/lib/next-loss.js";
 import { folders } from "../../api/ui/lib/objects.js";
 import "./questions.test.js";
+import { dueTime, maintenanceEnd } from "../../api/ui/lib/planned.js";
 
 const OPEN = {
   initiators: [],
@@ -254,6 +255,12 @@ test("a size survives its field, and a fraction is rounded up to a block", () =>
     assert.equal(valueOf(quantity(size, SIZE_UNITS), 512), size);
   }
   assert.equal(valueOf({ amount: "1.1", unit: "MiB", units: SIZE_UNITS }, 4096), 282 * 4096);
+});
+
+test("a planned time is never shown as past", () => {
+  const after = (minutes) => new Date(Date.now() + minutes * 60_000).toISOString();
+  assert.deepEqual([dueTime(after(5)), dueTime(after(-5))], ["in 5 min", "now"]);
+  assert.match(maintenanceEnd({ maintenance_ends_at: after(-5) }), /has reached its planned end/);
 });
 
 test("a schedule survives its fields", () => {

@@ -2,6 +2,7 @@
 
 import { path } from "./api.js";
 import { period } from "./format.js";
+import { dueTime } from "./planned.js";
 
 /** @import * as Api from "hedgerow-api" */
 
@@ -54,7 +55,10 @@ export function asDiskName(text) {
     .slice(0, DISK_NAME_LENGTH_MAX);
 }
 
-/** @param {Api.SnapshotSchedule} schedule */
-export function scheduleSummary({ every_seconds: every, keep_seconds: keep }) {
-  return `A snapshot every ${period(every).replace(/^1 /, "")}, kept for ${period(keep)}`;
+/** @param {Pick<Api.DiskDetails, "schedule" | "next_snapshot_at">} disk */
+export function scheduleSummary({ schedule, next_snapshot_at: time }) {
+  if (!schedule) return "No schedule";
+  const [every, keep] = [period(schedule.every_seconds), period(schedule.keep_seconds)];
+  const next = time ? `. The next is due ${dueTime(time)}` : "";
+  return `A snapshot every ${every.replace(/^1 /, "")}, kept for ${keep}${next}`;
 }

@@ -10,6 +10,7 @@ import { table, twoLines } from "../components/table.js";
 import { useFilter } from "../lib/filter.js";
 import { absoluteTime, sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { List } from "../components/pager.js" */
@@ -36,11 +37,14 @@ function who({ actor, source }) {
 }
 
 export function Audit() {
-  const [actor, target] = [useFilter("actor"), useFilter("target")];
-  const entries = usePages("/audit", { actor: actor.applied, target: target.applied });
+  const [actor, target, action] = [useFilter("actor"), useFilter("target"), useFilter("action")];
+  const filter = { actor: actor.applied, target: target.applied, action: action.applied };
+  const entries = usePages("/audit", filter);
   const empty =
-    actor.applied || target.applied
-      ? html`<${Empty} icon="search" title="No entry matches">Names must match in full.<//>`
+    filter.actor || filter.target || filter.action
+      ? html`<${Empty} icon="search" title="No entry matches">
+          Names must match in full. For an action, try disk.delete, disk or delete.
+        <//>`
       : html`<${Empty} icon="audit" title="No changes yet" />`;
   const list = (/** @type {List<Api.AuditEntry>} */ { items }) =>
     items.length === 0
@@ -55,12 +59,15 @@ export function Audit() {
             cell: ({ time }) => html`<time datetime=${time}>${absoluteTime(time)}</time>`,
           },
         ]);
-  return html`<${Page} title="Audit log"
-    summary="Every change, from the CLI, the API and this console.">
+  const summary = may("view")
+    ? "Every change, from the CLI, the API and this console."
+    : "Your changes, and those that your provider made to your disks, shares, buckets and keys.";
+  return html`<${Page} title="Audit log" summary=${summary}>
     <${Card}>
       <div class="toolbar">
         <${SearchBox} label="Token or credential" ...${actor.field} />
         <${SearchBox} label="Disk, node or other target" ...${target.field} />
+        <${SearchBox} label="Action, such as disk.delete" ...${action.field} />
       </div>
       <${Loaded} resource=${entries}>${list}<//>
       ${entries.pager}

@@ -7,8 +7,9 @@ import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { ScheduleBackups, schedulePath } from "../dialogs/backup-schedule.js";
 import { withQuery } from "../lib/api.js";
-import { UNKNOWN, capitalise, period } from "../lib/format.js";
+import { UNKNOWN, absoluteTime, capitalise, period } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { dueTime } from "../lib/planned.js";
 import { POLL_MS } from "../lib/resource.js";
 import { link } from "../lib/router.js";
 import { seen, sendIf } from "../lib/seen.js";
@@ -41,12 +42,23 @@ function lastGood({ kind, last_good_at: time }) {
 
 /** @param {Api.ScheduledBackup} one */
 function where({ schedule, class: from }) {
-  const { target, every_seconds: every, keep_last: last, keep_within_seconds: age } = schedule;
-  const kept = [last && `the newest ${last}`, age && period(age)].filter(Boolean).join(" and ");
   return twoLines(
-    html`<a href=${link("backups", target)}>${target}</a>`,
-    `Every ${period(every)}, keeping ${kept}${from ? `, by class ${from}` : ""}`,
+    html`<a href=${link("backups", schedule.target)}>${schedule.target}</a>`,
+    `Every ${period(schedule.every_seconds)}${from ? `, by class ${from}` : ""}`,
   );
+}
+
+/** @param {Api.ScheduledBackup} one */
+function kept({ schedule: { keep_last: last, keep_within_seconds: age } }) {
+  const rules = [last && `the newest ${last}`, age && `those of the last ${period(age)}`];
+  return rules.filter(Boolean).join(" and ");
+}
+
+/** @param {Api.ScheduledBackup} one */
+function nextRun({ next_at: time, progress }) {
+  if (progress != null) return "running";
+  if (!time) return UNKNOWN;
+  return html`<time datetime=${time} title=${absoluteTime(time)}>${dueTime(time)}</time>`;
 }
 
 /** @param {Api.ScheduledBackup} one */
@@ -85,6 +97,8 @@ export function BackupSchedules() {
       : table("Scheduled backups", items, ({ kind, name }) => `${kind}:${name}`, [
           { title: "Of", cell: subject },
           { title: "Target", cell: where },
+          { title: "Keeps", cell: (one) => capitalise(kept(one)) },
+          { title: "Next run", cell: nextRun },
           { title: "Last good backup", cell: lastGood },
           { title: "State", kind: "wide", cell: state },
           may("operate") && { title: "Actions", kind: "actions", cell: actions },
@@ -100,6 +114,7 @@ export function DiskBackups({ disk }) {
   /** @type {Api.ScheduledBackup | undefined} */
   const one = data?.items[0];
   if (!one) return data ? html`<a href=${link("backups")}>No schedule</a>` : UNKNOWN;
-  return html`${where(one)}<div>Last good: ${lastGood(one)}</div>
+  return html`${where(one)}<div>Keeps ${kept(one)}</div><div>Next run: ${nextRun(one)}</div>
+    <div>Last good: ${lastGood(one)}</div>
     ${(one.state !== "ok" || one.warning) && state(one)}`;
 }

@@ -3,6 +3,7 @@
 import { codingFigures } from "../components/coding.js";
 import { openDialog } from "../components/dialog.js";
 import { Badge, Button, Card, Meter, Notice, Page, Stat } from "../components/layout.js";
+import { protectedBadge } from "../components/protected.js";
 import { Empty, Loaded } from "../components/states.js";
 import { DeleteBucket, EditQuotas } from "../dialogs/bucket.js";
 import { hasCode, path } from "../lib/api.js";
@@ -46,8 +47,7 @@ export function Bucket({ item: name }) {
   const badges = [
     health && html`<${Badge} tone=${health.tone}>${health.label}<//>`,
     bucket.tenant && html`<${Badge} icon="tenant">${bucket.tenant}<//>`,
-    bucket.protected &&
-      html`<${Badge} icon="lock">Protected${bucket.protected_by_tenant && " by its tenant"}<//>`,
+    protectedBadge(bucket),
     bucket.object_lock && html`<${Badge} icon="lock">Object lock<//>`,
     bucket.read_only && html`<${Badge} icon="lock">Read-only<//>`,
   ];

@@ -5,6 +5,7 @@ import { Select } from "../components/fields.js";
 import { Ago, Badge, Button, Card, Page, statusBadge } from "../components/layout.js";
 import { useOrder } from "../components/order.js";
 import { useList, usePages } from "../components/pager.js";
+import { protectedBadge } from "../components/protected.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { CreateBucket } from "../dialogs/bucket.js";
@@ -28,6 +29,7 @@ function bucketTable(buckets, hasTenants) {
       html`<div class="row">
         <a href=${link("buckets", bucket.name)}>${bucket.name}</a>
         ${bucket.read_only && html`<${Badge} icon="lock">Read-only<//>`}
+        ${protectedBadge(bucket)}
       </div>`,
       bucket.description || bucket.container,
     );

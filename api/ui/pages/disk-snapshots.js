@@ -145,7 +145,7 @@ export function Snapshots({ disk }) {
   `;
   const name = /^[a-z0-9]/i.test(search.applied) && search.applied;
   const find = (pages.pager || name) && html`<${SearchBox} label="Full name" ...${search.field} />`;
-  const schedule = disk.schedule ? scheduleSummary(disk.schedule) : "No schedule";
+  const schedule = scheduleSummary(disk);
   const legend = rows.length > 0 ? " Exclusive space is what deleting one frees." : "";
   return html`
     <${Space} disk=${disk} />

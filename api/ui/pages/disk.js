@@ -13,6 +13,7 @@ import {
   Stat,
   statusBadge,
 } from "../components/layout.js";
+import { protectedBadge } from "../components/protected.js";
 import { RateCharts, useRates } from "../components/rates.js";
 import { savingsFigures } from "../components/savings.js";
 import { Empty, Loaded } from "../components/states.js";
@@ -86,8 +87,7 @@ export function Disk({ item: name }) {
     isBucket && html`<${Badge} icon="bucket">Bucket<//>`,
     disk.kind === "share" && html`<${Badge} icon="folder">NFS share<//>`,
     statusBadge(diskStatus(disk)),
-    disk.protected &&
-      html`<${Badge} icon="lock">Protected${disk.protected_by_tenant && " by its tenant"}<//>`,
+    protectedBadge(disk),
     disk.policy.encryption !== "none" && html`<${Badge} icon="key">Encrypted<//>`,
     disk.policy.clustered && html`<${Badge}>${disk.csv ? "Clustered (CSV)" : "Clustered"}<//>`,
     disk.rdm && html`<${Badge}>RDM<//>`,
@@ -312,7 +312,7 @@ function settings({ policy, access, qos, clients, ...disk }) {
       !!disk.tiers && ["Data is on", tierSummary(disk.tiers)],
       ["Erasure coding", erasureSummary(disk)],
       ...serviceFacts(policy, disk.codec),
-      ["Local snapshots", disk.schedule ? scheduleSummary(disk.schedule) : "No schedule"],
+      ["Local snapshots", scheduleSummary(disk)],
       may("view") && ["Backups", html`<${DiskBackups} disk=${disk.name} />`],
       ["QoS limits", qosSummary(qos)],
       !!disk.space_threshold_percent && ["Space threshold", `${disk.space_threshold_percent}%`],

@@ -5,6 +5,7 @@ import { SearchBox, Select } from "../components/fields.js";
 import { Badge, Button, Card, Meter, Page, statusBadge } from "../components/layout.js";
 import { useOrder } from "../components/order.js";
 import { useList, usePages } from "../components/pager.js";
+import { protectedBadge } from "../components/protected.js";
 import { useSelection } from "../components/selection.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
@@ -74,6 +75,7 @@ function DiskTable({ disks, noun, title, hasTenants }) {
         ${disk.kind === "share" && html`<${Badge} icon="folder">NFS<//>`}
         ${disk.read_only && html`<${Badge} icon="lock">Read-only<//>`}
         ${!disk.read_only && disk.parent && html`<${Badge} icon="clone">Clone<//>`}
+        ${protectedBadge(disk)}
       </div>`,
       disk.description,
     );

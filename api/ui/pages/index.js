@@ -69,13 +69,7 @@ export const NAVIGATION = {
   Administration: [
     { id: "tenants", label: "Tenants", icon: "tenant", page: Tenants, needs: "view" },
     { id: "tokens", label: "Tokens", icon: "key", page: Tokens, needs: "administer" },
-    {
-      id: "credentials",
-      label: "Credentials",
-      icon: "file",
-      page: Credentials,
-      needs: "administer",
-    },
+    { id: "credentials", label: "Credentials", icon: "file", page: Credentials, needs: "operate" },
     { id: "kms", label: "Key service", icon: "lock", page: KeyService, needs: "administer" },
     { id: "audit", label: "Audit log", icon: "audit", page: Audit },
     { id: "settings", label: "Settings", icon: "settings", page: Settings, needs: "view" },

@@ -33,6 +33,7 @@ import {
 } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { NODE_ROLES, RESIDENCES, nodeStatus } from "../lib/labels.js";
+import { maintenanceEnd } from "../lib/planned.js";
 import { useResource } from "../lib/resource.js";
 import { link } from "../lib/router.js";
 import { may } from "../lib/session.js";
@@ -128,10 +129,13 @@ function hostFigures({ version, load_percent: load, ...host }) {
 }
 
 /** @param {Api.NodeDetails} node */
-function stateNotice({ state, suspect, reason, last_contact: contact }) {
+function stateNotice(node) {
+  const { state, suspect, reason, last_contact: contact } = node;
+  const end = maintenanceEnd(node);
   const text = suspect ?? (state !== "up" && reason);
-  if (!text && !contact) return false;
+  if (!text && !contact && !end) return false;
   return html`<${Notice} tone=${state === "draining" && !contact ? "info" : "warn"}>
+    ${end && html`<div>${end}</div>`}
     ${text && html`<div>${withCommands(sentence(text))}</div>`}
     ${
       contact &&

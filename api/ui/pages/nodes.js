@@ -11,6 +11,7 @@ import { useFilter } from "../lib/filter.js";
 import { bytes, plural, words } from "../lib/format.js";
 import { nodeHealth } from "../lib/health.js";
 import { html } from "../lib/html.js";
+import { maintenanceEnd } from "../lib/planned.js";
 import { useResource } from "../lib/resource.js";
 import { link } from "../lib/router.js";
 import { may } from "../lib/session.js";
@@ -29,6 +30,7 @@ function server(node, pools, status) {
   const used = known.reduce((sum, pool) => sum + (pool.used_bytes ?? 0), 0);
   const total = known.reduce((sum, pool) => sum + (pool.available_bytes ?? 0), used);
   const faults = [...new Set(status.faults.map(({ kind }) => words(kind)))].join(" · ");
+  const end = maintenanceEnd(node);
   const noFigures = node.roles.includes("hblock") ? "Use unknown" : "Stores no data";
   return html`<div key=${node.id} class="server ${status.tone}">
     <div class="spread">
@@ -37,6 +39,7 @@ function server(node, pools, status) {
     <span class="muted small">
       ${node.address}${node.host?.load_percent != null && ` · load ${node.host.load_percent} %`}
     </span>
+    ${end && html`<span class="muted small">${end}</span>`}
     ${faults && html`<span class="toned bad small">${faults}</span>`}
     <${Meter} label="Space used on ${node.name}" percent=${(used / total) * 100} />
     <div class="server-footer">

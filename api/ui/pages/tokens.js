@@ -15,7 +15,7 @@ import { capitalise } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { SLOW_POLL_MS } from "../lib/resource.js";
 import { seen, sendIf } from "../lib/seen.js";
-import { session } from "../lib/session.js";
+import { may, session } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { List, Pages } from "../components/pager.js" */
@@ -137,11 +137,18 @@ export function Tokens() {
   <//>`;
 }
 
-export function Credentials() {
-  /** @type {Pages<Api.Credential>} */
-  const credentials = usePages("/credentials", {}, SLOW_POLL_MS);
+function HostCertificates() {
   /** @type {Pages<Api.HostCertificate>} */
   const hosts = usePages("/host-certificates", {}, SLOW_POLL_MS);
+  return html`<${Card} title="Host certificates"
+    summary="For NBD and NFS over TLS. They grant nothing else.">
+    <${Loaded} resource=${hosts}>${hostTable}<//>${hosts.pager}
+  <//>`;
+}
+
+function AllCredentials() {
+  /** @type {Pages<Api.Credential>} */
+  const credentials = usePages("/credentials", {}, SLOW_POLL_MS);
   /** @type {Pages<Api.JoinToken>} */
   const joins = usePages("/join-tokens", {}, SLOW_POLL_MS);
   const add = html`<${Button} kind="primary" icon="plus"
@@ -157,14 +164,21 @@ export function Credentials() {
   return html`<${Page} title="Credentials" summary="Certificates for the CLI and for hosts."
     actions=${add}>
     <${Card}><${Loaded} resource=${credentials}>${list}<//>${credentials.pager}<//>
-    <${Card} title="Host certificates" summary="For NBD and NFS over TLS. They grant nothing else.">
-      <${Loaded} resource=${hosts}>${hostTable}<//>${hosts.pager}
-    <//>
+    <${HostCertificates} />
     ${
       !!joins.data?.items.length &&
       html`<${Card} title="Join tokens" summary="Each lets one server join the cluster.">
       ${joinTable(joins.data.items)}${joins.pager}
     <//>`
     }
+  <//>`;
+}
+
+/** An operator gets only hosts' certificates: a credential or join token would widen its role. */
+export function Credentials() {
+  if (may("administer")) return html`<${AllCredentials} />`;
+  return html`<${Page} title="Credentials"
+    summary="Certificates for hosts. Only an admin manages those for the CLI.">
+    <${HostCertificates} />
   <//>`;
 }
