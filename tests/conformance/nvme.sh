@@ -71,7 +71,7 @@ nvme_is_denied() {
 nvme_keeps_retrying() {
     dmesg --clear
     nvme_until nvme_is_denied "$2"
-    same "3 $((3 - $2))" "$(nvme_paths "$1" | wc -l) $(nvme_paths "$1" | grep -c ' live ')"
+    same "3 $((3 - $2))" "$(nvme_paths "$1" | awk '/ live / { n++ } END { print NR, n + 0 }')"
 }
 
 # nvme_disconnect DISK [HOST]
