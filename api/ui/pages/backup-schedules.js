@@ -97,7 +97,7 @@ export function BackupSchedules() {
       : table("Scheduled backups", items, ({ kind, name }) => `${kind}:${name}`, [
           { title: "Of", cell: subject },
           { title: "Target", cell: where },
-          { title: "Keeps", cell: (one) => capitalise(kept(one)) },
+          { title: "Keeps", kind: "double", cell: (one) => capitalise(kept(one)) },
           { title: "Next run", cell: nextRun },
           { title: "Last good backup", cell: lastGood },
           { title: "State", kind: "wide", cell: state },

@@ -164,6 +164,9 @@ pub(crate) fn fields(backup: &ScheduledBackup) -> String {
         ),
         ("last good backup", last),
     ];
+    let next = backup.next_at.as_deref().map(render::time);
+    let next = backup.progress.clone().or(next);
+    fields.extend(next.map(|text| ("next backup", text)));
     fields.extend(backup.error.clone().map(|error| ("backup error", error)));
     fields.extend(backup.warning.clone().map(|text| ("backup warning", text)));
     format!("\n{}", render::fields(fields))

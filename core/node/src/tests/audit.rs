@@ -42,6 +42,9 @@ async fn a_tenant_sees_what_an_admin_did_to_its_disks_buckets_and_keys() {
     let taken = form(json!({ "name": "unowned", "size_bytes": 512, "tenant": "acme" }));
     admin.provision_disk(taken, None).await.unwrap_err();
     admin.resize_disk(&disk, 32 << 20).await.unwrap();
+    // An empty disk without a snapshot would skip the trash.
+    let new = form(json!({ "name": "monday" }));
+    admin.create_snapshot("db", new, None).await.unwrap();
     let disk = admin.find_disk("db").await.unwrap();
     let deleted = admin
         .delete_disk_with(&disk, DeleteOptions::default())
@@ -56,6 +59,7 @@ async fn a_tenant_sees_what_an_admin_did_to_its_disks_buckets_and_keys() {
     let expected = [
         "disk.create db",
         "disk.resize db",
+        "snapshot.create db",
         "disk.delete db",
         "trash.purge db",
         "bucket.create logs",

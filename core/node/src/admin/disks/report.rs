@@ -144,6 +144,8 @@ impl Disks {
         let report = |(entry, usage): (DiskEntry, Result<DiskUsage, GroupError>)| {
             let attachments = entry.record.attachments.iter();
             let open = (sessions.open.iter()).filter(|(disk, ..)| *disk == entry.record.disk);
+            let holders = attachments.map(|held| name_of(&topology, held.session.node));
+            let clients = open.map(|(_, node, client)| (node.clone(), client.clone()));
             let mut warnings = warnings(usage.as_ref().err().cloned(), &sessions.silent);
             let view = view(entry.record.clone(), &exports);
             warnings.extend(self.reach_warning(&entry, &view.urls, &sessions.silent));
@@ -161,12 +163,8 @@ impl Disks {
                 revision: entry.revision,
                 used_bytes: mapped.unwrap_or(usage.as_ref().ok().map(DiskUsage::logical_bytes)),
                 stored_bytes: usage.as_ref().ok().map(|usage| usage.stored_bytes),
-                attached_to: attachments
-                    .map(|held| name_of(&topology, held.session.node))
-                    .collect(),
-                clients: open
-                    .map(|(_, node, client)| (node.clone(), client.clone()))
-                    .collect(),
+                attached_to: holders.collect(),
+                clients: clients.collect(),
                 refused_clients: entry.barred,
                 warnings,
                 view,
