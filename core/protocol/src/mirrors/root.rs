@@ -116,4 +116,7 @@ pub enum MirrorStep {
     /// Replaces the list of members that a secondary leaves out. Deletes this standby, if any,
     /// whose first copy is given up.
     LeaveOut(LeftOut, Option<VirtualDiskId>),
+    /// As `Resync` to that point, in a demoted cluster. These members, which the peer lacks, leave
+    /// the mirror as they are. Feature level 25.
+    ResyncWithout(Option<PointId>, Vec<VirtualDiskId>),
 }

@@ -10,7 +10,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::MirrorRole::{Demoted, Secondary};
 use hedgerow_protocol::{
     LEVEL_SAFE_DEFAULTS, LeftOut, MemberEntry, MemberIdentity, MemberKind, MirrorMember,
-    MirrorPoint, MirrorRecord, RefusalKind,
+    MirrorRecord, PointId, RefusalKind,
 };
 
 use super::{members, require, roles, shapes};
@@ -170,14 +170,20 @@ pub(super) fn delete_uncopied(
     Ok(())
 }
 
-/// Before a former primary reverts to `common`: releases the disks that it has added since.
-pub(super) fn release_added(
+/// Before a former primary reverts to `common`: releases the disks that it has added since, and
+/// those that the peer is `lacking`.
+pub(super) fn release_unshared(
     state: &mut dyn Update,
     index: u64,
     mirror: &mut MirrorRecord,
-    common: &MirrorPoint,
+    common: Option<PointId>,
+    lacking: &[VirtualDiskId],
 ) -> Result<(), Stop> {
-    for member in mirror.members_after(common) {
+    let common = common.and_then(|id| mirror.point(id));
+    let added = common.map_or(Vec::new(), |point| mirror.members_after(point));
+    let mut leaving = mirror.members.clone();
+    leaving.retain(|member| added.contains(member) || lacking.contains(&member.disk));
+    for member in leaving {
         members::fence(state, mirror)?;
         release_standby(state, index, mirror, &member)?;
     }

@@ -102,7 +102,8 @@ pub(super) fn apply(
         S::Demote => roles::demote(state, mirror)?,
         S::SetHandover(handover) => roles::hand_over(state, index, mirror, *handover)?,
         S::Promote => roles::promote(state, index, mirror)?,
-        S::Resync { common } => roles::resync(state, index, mirror, *common)?,
+        S::Resync { common } => roles::resync(state, index, mirror, *common, &[])?,
+        S::ResyncWithout(common, lacking) => roles::resync(state, index, mirror, *common, lacking)?,
         S::AddMembers(added) => membership::add(state, mirror, added)?,
         S::RemoveMembers(removed) => membership::remove(state, index, mirror, removed)?,
         S::LeaveOut(left_out, standby) => {

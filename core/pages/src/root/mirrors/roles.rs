@@ -159,12 +159,13 @@ pub(super) fn revert_member(
     revert::start(state, record, &snapshot, mirror.id.0).map(drop)
 }
 
-/// `Resync`.
+/// `Resync` and `ResyncWithout`.
 pub(super) fn resync(
     state: &mut dyn Update,
     index: u64,
     mirror: &mut MirrorRecord,
     common: Option<PointId>,
+    lacking: &[VirtualDiskId],
 ) -> Result<(), Stop> {
     let has_common = common.is_none_or(|common| mirror.point(common).is_some());
     require(
@@ -173,7 +174,7 @@ pub(super) fn resync(
     )?;
     let has_diverged = mirror.newest() != common;
     if has_diverged {
-        check_guards(state, mirror, common)?;
+        check_guards(state, mirror, common, lacking)?;
         // The last step that can refuse, and the first that writes.
         mirror.diverged = points::keep_as_diverged(state, mirror)?;
     }
@@ -181,12 +182,11 @@ pub(super) fn resync(
         // This cluster's own point is no copy of the peer at any time, so it must give no lag.
         own.as_of = WallTime(u64::MAX);
     }
-    if let (Demoted(_), Some(common)) =
-        (mirror.role, common.and_then(|id| mirror.point(id)).cloned())
-    {
-        membership::release_added(state, index, mirror, &common)?;
+    if matches!(mirror.role, Demoted(_)) {
+        membership::release_unshared(state, index, mirror, common, lacking)?;
     }
-    let kept = common.or(mirror.newest());
+    // A point without a snapshot is no base, and nothing to promote.
+    let kept = (common.or(mirror.newest())).filter(|_| !mirror.members.is_empty());
     points::retain(state, index, mirror, |point| Some(point.id) == kept)?;
     mirror.is_recovered = false;
     set_role(state, mirror, Secondary(None))?;
@@ -206,11 +206,14 @@ fn check_guards(
     state: &dyn Update,
     mirror: &MirrorRecord,
     common: Option<PointId>,
+    lacking: &[VirtualDiskId],
 ) -> Result<(), Stop> {
     let Some(point) = common.and_then(|id| mirror.point(id)) else {
         return Ok(());
     };
-    for member in mirror.members_in(point) {
+    let mut reverted = mirror.members_in(point);
+    reverted.retain(|member| !lacking.contains(&member.disk));
+    for member in reverted {
         let record = disks::ready(state, member.disk)?;
         let snapshot = points::snapshot(state, point, record.disk)?;
         let size = (snapshot.size_bytes, &snapshot.extensions);
