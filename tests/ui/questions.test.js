@@ -42,6 +42,13 @@ test("new rules name the hosts that they cut off, and those that must meet them"
   assert.equal(cutOffQuestion(unused, ...forms({ ranges: "any" }, { tls: "required" })), false);
 });
 
+test("rules that leave no protocol a host ask, also while nobody is connected", () => {
+  const tls = { ranges: "any", tls: "required" };
+  const ask = (edit) => cutOffQuestion({ kind: "block", clients: [] }, ...forms(tls, edit));
+  assert.match(ask({ initiators: "iqn.x:a" }).warning, /No host can connect/);
+  assert.equal(ask({ initiators: "iqn.x:a", hosts: "web-1" }), false);
+});
+
 test("an export that demands more asks while a host has the share mounted", () => {
   const share = { kind: "share", clients: [{ name: "10.0.0.1" }] };
   const asks = (edit) => Boolean(cutOffQuestion(share, ...exported({ clients: "*" }, edit)));

@@ -40,6 +40,15 @@ function refuses(rules, protocol, host) {
 }
 
 /**
+ * Whether the rules of a disk leave each of its protocols without a host.
+ * @param {AccessValues} rules
+ */
+function refusesAll(rules) {
+  const hosts = [...hostsIn(rules.initiators), "iqn.", "nqn.", "::1"];
+  return hosts.every((host) => refuses(rules, protocolOf("block", host), host));
+}
+
+/**
  * Whether a list that limits hosts is new, or has lost an entry.
  * @param {string} before
  * @param {string} after
@@ -92,6 +101,12 @@ function demandsMore(before, after, protocol) {
 export function cutOffQuestion({ kind, clients }, before, after) {
   // Closing it has a question of its own.
   if (closes(before, after)) return false;
+  if (kind === "block" && refusesAll(after) && !refusesAll(before)) {
+    const warning =
+      "No host can connect with these rules. Once one protocol has a login, each needs its own, " +
+      "and once there are initiators, NBD needs TLS with named hosts.";
+    return { warning, label: "Admit no host" };
+  }
   /** @type {string[][]} */
   const [ended, atRisk] = [[], []];
   for (const host of new Set(clients?.map(({ name }) => name))) {

@@ -38,7 +38,7 @@ function preferredUrl(urls, paths) {
 }
 
 /** @param {{ disk: Api.DiskDetails }} props */
-export function Connect({ disk: { name, policy, urls, access, closed } }) {
+export function Connect({ disk: { name, policy, urls, access, closed, mirror } }) {
   /** @type {Resource<Api.DiskPaths>} */
   const paths = useResource(policy.clustered ? path`/disks/${name}/paths` : null);
   const { values, bind } = useForm({ scheme: "iscsi", url: "", client: "Linux" });
@@ -50,11 +50,18 @@ export function Connect({ disk: { name, policy, urls, access, closed } }) {
       <${Empty} icon="lock" title="This disk is closed">Admit its hosts first.<//>
     <//>`;
   }
+  if (mirror?.standby) {
+    return html`<${Card} title="Connect a host">
+      <${Empty} icon="lock" title="This disk is a standby copy">
+        Hosts can use it after a failover.
+      <//>
+    <//>`;
+  }
   if (protocols.length === 0) {
     return html`<${Card} title="Connect a host">
       <${Empty} icon="proxy" tone="warn" title="No proxy exports this disk">
-        Check that a proxy is up, serves a protocol that the disk's access rules admit, and may
-        serve the disk's tenant.
+        Check that its access rules admit a host, and that a proxy is up that serves that host's
+        protocol and the disk's tenant.
       <//>
     <//>`;
   }

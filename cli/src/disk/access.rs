@@ -158,13 +158,14 @@ fn read_nvme_secret(what: &str, path: &Path) -> anyhow::Result<NvmeSecret> {
         read().with_context(|| format!("cannot read the {what} from {}", path.display()))?;
     bytes.retain(|byte| byte.is_ascii() && *byte != 0);
     let text = String::from_utf8_lossy(&bytes);
-    match text.split_whitespace().next() {
-        Some(secret) => Ok(NvmeSecret(secret.to_owned())),
-        None => {
-            let text = format!("{} is empty, and so has no {what}", path.display());
-            Err(AdminError::new(ErrorCode::Invalid, text).into())
-        }
-    }
+    let mut words = text.split_whitespace();
+    let fault = match (words.next(), words.any(|word| word.starts_with("DHHC-"))) {
+        (Some(secret), false) => return Ok(NvmeSecret(secret.to_owned())),
+        (Some(_), true) => format!("has several secrets: give the {what} a file of its own"),
+        (None, _) => format!("is empty, and so has no {what}"),
+    };
+    let text = format!("{} {fault}", path.display());
+    Err(AdminError::new(ErrorCode::Invalid, text).into())
 }
 
 /// `any` stands alone. An empty item stays, and is refused: an unset shell variable must not
@@ -229,6 +230,16 @@ mod tests {
         assert_eq!(list(&["Any".into()]), Ok(vec!["Any".into()]));
         assert_eq!(list(&[String::new()]), Ok(vec![String::new()]));
         assert!(list(&["any".into(), "10.0.0.1".into()]).is_err());
+    }
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the secret is in a real file")]
+    fn a_second_nvme_secret_in_a_file_is_refused() {
+        let path = std::env::temp_dir().join(format!("hedgerow-dhhc-{}", std::process::id()));
+        std::fs::write(&path, "DHHC-1:00:a:\nDHHC-1:00:b:\n").unwrap();
+        let read = read_nvme_secret("NVMe secret", &path).map(drop);
+        std::fs::remove_file(&path).unwrap();
+        assert!(read.unwrap_err().to_string().contains("several secrets"));
     }
 
     #[test]

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_admin::{AdminClient, AuditFilter, DeleteOptions, DiskDetails, RoleName};
-use hedgerow_protocol::{BackupSubject, HostCertificateRecord, RecordTable};
+use hedgerow_env::TenantId;
+use hedgerow_protocol::{BackupSubject, HostCertificateRecord, Principal, RecordTable, Role};
 use serde_json::json;
 
 use super::access::{audited, log_in};
@@ -55,6 +56,9 @@ async fn a_tenant_sees_what_an_admin_did_to_its_disks_buckets_and_keys() {
     admin.delete_bucket(&bucket.unwrap(), false).await.unwrap();
     let key = admin.create_access_key(&form(owned("app"))).await.unwrap();
     admin.delete_access_key(&key.key).await.unwrap();
+    let token = form(json!({ "name": "ci", "role": "tenant", "tenant": "acme" }));
+    admin.create_token(&token).await.unwrap();
+    admin.revoke_token("ci").await.unwrap();
 
     let expected = [
         "disk.create db",
@@ -66,6 +70,8 @@ async fn a_tenant_sees_what_an_admin_did_to_its_disks_buckets_and_keys() {
         "bucket.delete logs",
         "key.create app",
         "key.delete app",
+        "token.create ci",
+        "token.revoke ci",
     ];
     let expected = expected.map(|change| format!("token:root {change} done"));
     assert_eq!(audited(&acme).await, expected);
@@ -157,6 +163,15 @@ async fn an_operator_revokes_a_certificate_by_its_serial_number_and_the_log_has_
     n1.node.install_signer(Arc::new(Notary(None)));
     let mut record = HostCertificateRecord::default();
     (record.serial, record.name) = (0xabc, "web-1".into());
+    let acme = n1
+        .admin()
+        .create_tenant(form(json!({ "name": "acme" })), None)
+        .await;
+    record.tenant = TenantId(acme.unwrap().id);
+    let acme = n1.client(Principal {
+        role: Role::Tenant(record.tenant),
+        ..Principal::local()
+    });
     let (service, serial) = (n1.service(), format!("{:032x}", record.serial));
     let (key, store) = (format!("host/{serial}"), |_| Ok(Some(record.clone())));
     let storing = (service.cluster()).update_record(RecordTable::PKI, key.as_bytes(), store);
@@ -164,5 +179,7 @@ async fn an_operator_revokes_a_certificate_by_its_serial_number_and_the_log_has_
 
     operator.revoke_host_certificate("0A:BC").await.unwrap();
     let expected = format!("host-certificate.revoke web-1: serial={serial}");
-    assert_eq!(search(&operator, Some("revoke")).await, [expected]);
+    for client in [&operator, &acme] {
+        assert_eq!(search(client, Some("revoke")).await, [expected.as_str()]);
+    }
 }

@@ -3,14 +3,14 @@
 //! Invariants: a tenant sees the names of its own objects only, and sees the parameters only if the
 //! change concerns nobody else; no tenant sees what another tenant attempts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AdminRequest, BucketRequest, BucketTransfer, DamageRequest, DiskEntry, DiskRecord, Edit,
-    LEVEL_SAFE_DEFAULTS, MirrorId, MirrorRequest, Principal, SnapshotRequest, TenancyRequest,
-    TrashRequest,
+    AccessRequest, AdminRequest, BucketRequest, BucketTransfer, CreateToken, DamageRequest,
+    DiskEntry, DiskRecord, Edit, LEVEL_SAFE_DEFAULTS, MirrorId, MirrorRequest, PkiRequest,
+    Principal, Role, SnapshotRequest, TenancyRequest, TokenGrant, TrashRequest,
 };
 
 use super::{Access, Target};
@@ -28,6 +28,8 @@ enum Subject {
     AccessKey(String),
     /// The members of this mirror.
     Mirror(MirrorId),
+    /// An object of this owner and name.
+    Owned(TenantId, String),
     /// The object `name`, which the request gives to `tenant`, or to none.
     Given {
         name: String,
@@ -36,7 +38,7 @@ enum Subject {
 }
 
 /// The objects of a request.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(in crate::admin) struct Subjects {
     all: Vec<Subject>,
     /// What tenants see in place of the request's parameters, even if it has only one owner.
@@ -137,6 +139,13 @@ fn beside_target(request: &AdminRequest) -> Vec<Subject> {
         }
         R::Buckets(request) => Vec::from_iter(of_buckets(request)),
         R::Mirrors(request) => of_mirrors(request),
+        R::Access(AccessRequest::CreateToken(CreateToken {
+            name, grant: TokenGrant::Tenant(tenant), ..
+        })) => vec![Subject::Given { name: name.clone(), tenant: Some(tenant.clone()) }],
+        R::Pki(PkiRequest::CreateHostCertificate { name, tenant, .. }) =>
+            vec![Subject::Given { name: name.clone(), tenant: tenant.clone() }],
+        R::Pki(PkiRequest::CreateCredential { name, role: Role::Tenant(tenant), .. }) =>
+            vec![Subject::Owned(*tenant, name.clone())],
         _ => Vec::new(),
     }
 }
@@ -172,6 +181,14 @@ impl Subjects {
                 AdminRequest::Tenancy(TenancyRequest::ChangeDisk { .. })
             ),
         }
+    }
+
+    /// Adds objects by their owners and names.
+    pub(in crate::admin) fn and(&self, owned: BTreeSet<(TenantId, String)>) -> Self {
+        let mut subjects = self.clone();
+        let more = owned.into_iter();
+        (subjects.all).extend(more.map(|(owner, name)| Subject::Owned(owner, name)));
+        subjects
     }
 }
 
@@ -213,7 +230,10 @@ impl Access {
             let lookups = Vec::from_iter(subjects.all.iter().map(|it| self.owners_of(it, known)));
             let mut names = BTreeMap::<TenantId, Vec<String>>::new();
             for (owner, name) in try_join_all(lookups).await?.into_iter().flatten() {
-                names.entry(owner).or_default().push(name);
+                let own = names.entry(owner).or_default();
+                if !own.contains(&name) {
+                    own.push(name);
+                }
             }
             let shared = if subjects.is_handover {
                 "owner=changed"
@@ -251,6 +271,7 @@ impl Access {
                 let key = keys.into_iter().find(|key| key.id == *id);
                 key.map(|key| (key.tenant, key.name))
             }
+            (Subject::Owned(owner, name), _) => Some((*owner, name.clone())),
             (Subject::Given { name, tenant: None }, _) => Some((TenantId(0), name.clone())),
             (
                 Subject::Given {

@@ -3,10 +3,13 @@
 //!
 //! Invariant: a change is not attempted while these cannot be read, so no entry lacks them.
 
+use std::collections::BTreeSet;
+
 use hedgerow_admin::{BackupSchedule, SettingValues, SnapshotSchedule};
+use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    AccessRequest, AdminRequest, BackupScheduleRequest, DiskEntry, PkiRequest, Settings,
-    SnapshotRequest,
+    AccessRequest, AdminRequest, BackupScheduleRequest, CreateToken, DiskEntry, PkiRequest, Role,
+    Settings, SnapshotRequest,
 };
 use serde_json::{Value, json};
 
@@ -44,7 +47,8 @@ impl AdminService {
                 if let Some(changes) = self.changes(request, disk).await? {
                     entry.revise(None, &changes);
                 }
-                entry.show_to(&self.access.owners(subjects, disk).await?);
+                let subjects = subjects.and(self.revoked_by(request).await?);
+                entry.show_to(&self.access.owners(&subjects, disk).await?);
                 Ok::<(), AdminError>(())
             };
             let added = adding.await;
@@ -80,6 +84,47 @@ impl AdminService {
                     .map(|it| (it.name, parameters))
             }
             _ => None,
+        })
+    }
+
+    /// The owners and names of the tokens and certificates that `request` revokes or replaces.
+    async fn revoked_by(
+        &self,
+        request: &AdminRequest,
+    ) -> Result<BTreeSet<(TenantId, String)>, AdminError> {
+        let owned = |role: Role, name: String| match role {
+            Role::Tenant(tenant) => (tenant, name),
+            _ => (TenantId(0), name),
+        };
+        Ok(match request {
+            AdminRequest::Access(
+                AccessRequest::RevokeToken { name, .. }
+                | AccessRequest::CreateToken(CreateToken {
+                    name,
+                    replace: true,
+                    ..
+                }),
+            ) => {
+                let all = found(self.access.list_tokens().await)?.unwrap_or_default();
+                let named = all.into_iter().filter(|it| it.name == *name);
+                named.map(|it| owned(it.role, it.name)).collect()
+            }
+            AdminRequest::Pki(PkiRequest::RevokeCredential { credential }) => {
+                let mut all = found(self.pki.list_credentials().await)?.unwrap_or_default();
+                all.retain(|it| {
+                    it.name == *credential || it.serial.eq_ignore_ascii_case(credential)
+                });
+                all.into_iter().map(|it| owned(it.role, it.name)).collect()
+            }
+            AdminRequest::Pki(PkiRequest::RevokeHostCertificate { certificate }) => {
+                let mut all = found(self.pki.list_hosts().await)?.unwrap_or_default();
+                let serial = serial_in(certificate);
+                all.retain(|it| {
+                    it.name.eq_ignore_ascii_case(certificate) || Some(it.serial) == serial
+                });
+                all.into_iter().map(|it| (it.tenant, it.name)).collect()
+            }
+            _ => BTreeSet::new(),
         })
     }
 
