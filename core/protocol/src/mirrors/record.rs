@@ -323,7 +323,8 @@ impl Mirrored {
         let name = &self.name;
         format!(
             "{disk} is a standby copy in mirror {name}, and is served only when this cluster is \
-             the primary; `hedgerow mirror show {name}` says how to fail over or run a drill"
+             the primary (CLI: `hedgerow mirror show {name}` says how to fail over or run a \
+             drill)"
         )
     }
 }
