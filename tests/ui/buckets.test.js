@@ -147,7 +147,7 @@ test("a notification rule is added, and a limited key shows its role but no secr
   await dialog.getByText("the bucket absent, which its owner does not have").waitFor();
   await submit("Done");
   const row = page.getByRole("row").filter({ hasText: `Only logs/${MARKUP}` });
-  await row.getByText("in 48 h").waitFor();
+  await row.getByText("in 2 days").waitFor();
   await page.clock.setFixedTime(Date.now() + 3 * 86_400_000);
   await page.reload();
   await row.getByText("Expired").waitFor();
