@@ -60,7 +60,7 @@ impl MirrorCommand {
                 ..
             } => LEVEL_MIRROR_MEMBERS,
             Self::Change {
-                step: MirrorStep::LeaveOut(..),
+                step: MirrorStep::LeaveOut(..) | MirrorStep::ResyncWithout(..),
                 ..
             } => LEVEL_SAFE_DEFAULTS,
             Self::Create(_) | Self::Change { .. } => LEVEL_MIRRORS,
