@@ -374,11 +374,15 @@ async fn resync(session: &Session, options: ResyncMirror) -> anyhow::Result<Mirr
          snapshots, and a disk that the mirror lacks at {peer} leaves it."
     );
     ask(yes, &[], &consequence, &format!("Resync {name}?"))?;
-    let mirror = change(session, &seen, MirrorAction::Resync { full }).await?;
-    match wait {
-        true => follow(session, mirror, MirrorGoal::Resynced).await,
-        false => Ok(mirror),
+    let mut mirror = change(session, &seen, MirrorAction::Resync { full }).await?;
+    let warnings = take_warnings(session, &mut mirror);
+    if wait {
+        mirror = follow(session, mirror, MirrorGoal::Resynced).await?;
     }
+    if session.options.json {
+        mirror.warnings = warnings;
+    }
+    Ok(mirror)
 }
 
 async fn verify(session: &Session, name: &str) -> anyhow::Result<()> {

@@ -100,7 +100,7 @@ export function RemoveMirrorDisk({ mirror }) {
   return html`<${FormDialog} title="Remove a disk from ${name}" action="Remove disk" danger
     onSubmit=${remove}>
     <${SelectField} label="Disk, share or bucket" required options=${options} ...${bind("disk")} />
-    <p>It is served as before. ${peer} keeps its last finished copy as an ordinary disk.</p>
+    <p>It is served as before. If ${peer} has a finished copy, that stays as an ordinary disk.</p>
   <//>`;
 }
 
@@ -109,7 +109,7 @@ function leftOutNotice({ left_out_disks: names, role, peer }) {
   if (names.length === 0) return null;
   return html`<${Notice} tone="warn">
     ${role === "secondary" ? "This cluster" : peer} has no copy of ${names.join(", ")}. A planned
-    failover waits for that copy, and a forced one does without it.
+    failover needs that copy. A forced one, and a drill, do without it.
   <//>`;
 }
 
@@ -169,17 +169,20 @@ export function ResyncMirror({ mirror }) {
   const { values, bind } = useForm({ full: false });
   const resync = () =>
     change(mirror, "POST", path`/mirrors/${name}/resync`, values).then(
-      () => `Resyncing ${name}.`,
+      (/** @type {Api.Mirror} */ { warnings = [] }) =>
+        [`Resyncing ${name}`, ...warnings].join(". ") + ".",
     );
   return html`<${FormDialog} title="Resync ${name}?" action="Resync" danger onSubmit=${resync}>
     <p>The data of ${peer} replaces that of ${disks.join(", ")}.</p>
     <p>What only this cluster has is kept as snapshots.</p>
+    <p>A disk that the mirror lacks at ${peer} leaves it, and keeps its data.</p>
     <${Checkbox} label="Copy everything" hint="Otherwise only changes travel." ...${bind("full")} />
   <//>`;
 }
 
 /** @param {Props} props */
-export function DrillMirror({ mirror: { name } }) {
+export function DrillMirror({ mirror }) {
+  const { name } = mirror;
   const { values, bind } = useForm({ suffix: "-drill" });
   const drill = async () => {
     /** @type {Api.MirrorDrill} */
@@ -189,6 +192,7 @@ export function DrillMirror({ mirror: { name } }) {
   return html`<${FormDialog} title="Drill ${name}" action="Create clones" onSubmit=${drill}>
     <p>This clones the newest finished point, while mirroring goes on.</p>
     <p>The clones are closed until access is set. Delete them after the drill.</p>
+    ${mirror.role === "secondary" && leftOutNotice(mirror)}
     <${TextField} label="Suffix" required hint="Appended to each name." ...${bind("suffix")} />
   <//>`;
 }

@@ -141,8 +141,13 @@ export function Mirror({ item: name }) {
 }
 
 /** @param {Api.DiskMirror} mirror */
-export function mirrorNotice({ name, standby }) {
+export function mirrorNotice({ name, standby, no_copy: noCopy }) {
   const mirror = may("view") ? html`<a href=${link("mirrors", name)}>${name}</a>` : name;
+  if (noCopy) {
+    return html`<${Notice} tone="warn">
+      Mirror ${mirror} leaves this out. ${withCommands(noCopy)}
+    <//>`;
+  }
   const text = standby
     ? html`This is a standby copy. No client can use it until mirror ${mirror} is promoted.`
     : html`This is the primary copy in mirror ${mirror}.`;

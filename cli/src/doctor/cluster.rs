@@ -184,7 +184,8 @@ fn cure(kind: AlertKind) -> &'static str {
         }
         K::EventsUndelivered => "`hedgerow bucket notify list BUCKET` says why delivery fails",
         K::PeerSilent => "start the peer, and open the RPC ports between the two clusters",
-        K::MirrorLagging | K::MirrorUnprotected | K::MirrorHoldsSpace => {
+        K::MirrorUnprotected => "fix what `hedgerow mirror list` names, or let a first copy finish",
+        K::MirrorLagging | K::MirrorHoldsSpace => {
             "fix what `hedgerow mirror list` names, or raise the bandwidth limit or the interval"
         }
         K::MirrorSplitBrain | K::MirrorStopped | K::MirrorFailing => {

@@ -68,17 +68,42 @@ pub(super) async fn remove(session: &Session, options: RemoveMembers) -> anyhow:
     let is_absent = |disk: &&String| !seen.disks.contains(disk);
     let absent = options.disks.iter().filter(is_absent);
     let warnings = Vec::from_iter(absent.map(|disk| format!("{disk} was not in mirror {name}")));
+    let is_copied = |disk: &String| {
+        seen.point.is_some() && seen.disks.contains(disk) && !seen.uncopied_disks.contains(disk)
+    };
+    let note = removal_note(peer, &options.disks, is_copied);
     let removing = session.client.remove_from_mirror(&seen, options.disks);
     let mut mirror = session.wait("removing the disks", removing).await?;
     if options.wait {
         let followed = follow(session, mirror, MirrorGoal::MembersReleased).await;
         mirror = followed.map_err(|error| failure::with_note(error, "the disks were removed"))?;
     }
-    let note = printable(&format!(
-        "The finished copy of a removed disk stays at {peer} until you delete it there."
-    )) + &render::warnings(&warnings);
+    let note = printable(&note) + &render::warnings(&warnings);
     let text = format!("{}\n\n{note}", text::details(&mirror));
     let document = json!({ "mirror": mirror, "warnings": warnings });
     print(session, &document, &text);
     Ok(())
+}
+
+/// What `peer` keeps of the removed `disks`.
+fn removal_note(peer: &str, disks: &[String], is_copied: impl Fn(&String) -> bool) -> String {
+    let copied = Vec::from_iter(disks.iter().filter(|&disk| is_copied(disk)).cloned());
+    match copied.join(", ").as_str() {
+        "" => format!("No finished copy of {} was at {peer}.", disks.join(", ")),
+        names => format!("The finished copy of {names} stays at {peer} until you delete it there."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removal_points_only_at_copies_that_exist() {
+        let disks = ["db".to_owned(), "log".to_owned()];
+        let note = removal_note("fra", &disks, |disk| disk == "db");
+        assert!(note.starts_with("The finished copy of db stays"), "{note}");
+        let note = removal_note("fra", &disks, |_| false);
+        assert_eq!(note, "No finished copy of db, log was at fra.");
+    }
 }

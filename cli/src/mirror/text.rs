@@ -175,7 +175,7 @@ pub(crate) fn field(mirror: &DiskMirror) -> (&'static str, String) {
     let name = &mirror.name;
     let side = match mirror.standby {
         true => "a standby copy, which is not served",
-        false => "the primary copy",
+        false => mirror.no_copy.as_deref().unwrap_or("the primary copy"),
     };
     (
         "mirror",
@@ -234,8 +234,11 @@ pub(super) fn drill(drill: &MirrorDrill) -> String {
         ("age", time(Some(drill.age_seconds))),
         ("clones", drill.disks.join(", ")),
     ]);
+    let lacking = listed(&drill.left_out_disks)
+        .map(|names| format!("the drill lacks {names}, which the mirror has left out"));
+    let warnings = render::warnings(lacking.as_slice());
     format!(
         "{fields}\n\nThe clones are closed until access is set, with `hedgerow disk set NAME \
-         --allow-ip RANGE`, or --export for a share. Delete them after the drill."
+         --allow-ip RANGE`, or --export for a share. Delete them after the drill.{warnings}"
     )
 }

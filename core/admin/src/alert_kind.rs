@@ -86,7 +86,7 @@ alert_kinds! {
     /// A mirror's lag is more than its interval explains.
     MirrorLagging = "mirror_lagging", "mirroring.md#lag";
     /// A mirror has no finished point to fail over to, or a cluster cannot serve part of it.
-    MirrorUnprotected = "mirror_unprotected", "mirroring.md#lag";
+    MirrorUnprotected = "mirror_unprotected", "mirroring.md#disks-that-cannot-be-copied";
     /// Overwritten data is kept for a mirror's overdue peer.
     MirrorHoldsSpace = "mirror_holds_space", "mirroring.md#space";
     /// A bucket's events wait for a destination; critical once their queue is full.

@@ -470,7 +470,9 @@ impl AdminClient {
     pub async fn show_disk(&self, name: &str) -> Result<DiskDetails, AdminError> {
         let request = AdminRequest::ReportDisk { name: name.into() };
         let fallback = Some(AdminRequest::ShowDisk { name: name.into() });
-        DiskDetails::of(self.call_or(request, fallback).await.map_err(not_found)?)
+        let mut shown = DiskDetails::of(self.call_or(request, fallback).await.map_err(not_found)?)?;
+        Box::pin(self.note_missing_copy(name, shown.mirror.as_mut())).await;
+        Ok(shown)
     }
 
     /// The disk of this name. Cheaper than [`AdminClient::show_disk`]: no shard is asked.

@@ -30,6 +30,8 @@ pub struct MirrorDrill {
     pub age_seconds: u64,
     /// The clones' names. Disks and shares are closed, and buckets private.
     pub disks: Vec<String>,
+    /// The primary's names of the members that have no clone, because this cluster left them out.
+    pub left_out_disks: Vec<String>,
 }
 
 /// One attempt, on one point.
@@ -100,6 +102,9 @@ impl AdminClient {
                     .unwrap_or(now.0)
                     .div_ceil(1000),
                 disks: drill.names,
+                left_out_disks: (record.left_out().members().iter())
+                    .map(|it| it.name.clone())
+                    .collect(),
             }))
         })
     }

@@ -36,7 +36,7 @@ pub fn is_failure_lasting(own: &MirrorRecord, now: WallTime) -> bool {
 /// `disk` for `cause`, and has left `round` behind.
 ///
 /// The copy cannot be resumed from a later point, so the mirror first waits for as long as the
-/// round has taken.
+/// round has taken. It does not wait for room.
 #[must_use]
 pub fn first_copy_to_give_up(
     own: &MirrorRecord,
@@ -46,20 +46,15 @@ pub fn first_copy_to_give_up(
 ) -> Option<(MemberEntry, WallTime)> {
     let spent_ms = round.totals.duration_ms.max(PATIENCE_MIN_MS);
     let has_stopped = own.round.iter().any(|before| before.cursor == round.cursor);
-    if !has_stopped
-        || own.members.len() < 2
-        || !has_failed_for(own, spent_ms.min(PATIENCE_MAX_MS), now)
-    {
+    let is_lasting = has_stopped && has_failed_for(own, spent_ms.min(PATIENCE_MAX_MS), now);
+    let lacks_room = cause.starts_with(NO_ROOM);
+    if own.members.len() < 2 || !(is_lasting || lacks_room) {
         return None;
     }
     let mut entries = own.entries();
     let failed = entries.iter().position(|it| it.member.disk == disk)?;
     // A first copy earlier in the round may have taken the room that this member lacks.
-    let first = if cause.starts_with(NO_ROOM) {
-        0
-    } else {
-        failed
-    };
+    let first = if lacks_room { 0 } else { failed };
     let is_uncopied = |it: &MemberEntry| own.points.last().is_none_or(|point| !it.is_in(point));
     let entry = entries.drain(first..=failed).rfind(is_uncopied)?;
     let pause_ms = spent_ms.saturating_mul(RETRY_FACTOR);
@@ -128,6 +123,14 @@ mod tests {
     fn a_member_with_a_finished_copy_is_never_left_out() {
         assert_eq!(given_up(0, (2, "down"), 15_000), None);
         assert_eq!(given_up(0, (2, NO_ROOM), 15_000), Some((1, 75_000)));
+    }
+
+    #[test]
+    fn a_first_copy_without_room_is_given_up_at_once_although_it_creeps_on() {
+        let (mut own, mut round) = failing(0);
+        (own.observed.fault, round.cursor.member) = (None, 1);
+        let failure = (VirtualDiskId(1), NO_ROOM);
+        assert!(first_copy_to_give_up(&own, &round, failure, WallTime(0)).is_some());
     }
 
     #[test]

@@ -43,6 +43,12 @@ impl RoundBalance {
         }
     }
 
+    /// Whether what the round writes is at most `bytes`.
+    #[must_use]
+    pub const fn fits_in(self, bytes: u64) -> bool {
+        self.written_bytes <= bytes
+    }
+
     /// Whether the round discards more than it writes.
     #[must_use]
     pub const fn is_shrinking(self) -> bool {
@@ -123,6 +129,14 @@ impl PoolGauge {
                  and the rest is kept for the secondary's own disks"
             )
         })
+    }
+
+    /// What rounds may still write to this pool.
+    #[must_use]
+    pub fn spare_bytes(&self) -> u64 {
+        let spare =
+            |it: &Space| (it.available_bytes).saturating_sub(it.headroom_bytes(LIMIT_PERCENT));
+        self.space.as_ref().map_or(0, spare)
     }
 
     /// Counts a write that all of its pools have admitted.

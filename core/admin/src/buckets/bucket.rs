@@ -457,7 +457,9 @@ impl AdminClient {
     /// # Errors
     /// `NotFound`, `NeedsUpgrade`, or no answer.
     pub async fn show_bucket(&self, name: &str) -> Result<BucketDetails, AdminError> {
-        (self.bucket_status(BucketRequest::Show { name: name.into() })).await
+        let mut shown = (self.bucket_status(BucketRequest::Show { name: name.into() })).await?;
+        Box::pin(self.note_missing_copy(name, shown.bucket.mirror.as_mut())).await;
+        Ok(shown)
     }
 
     /// Changes a bucket's quotas. One below its totals deletes nothing, and refuses further objects.

@@ -23,6 +23,9 @@ pub struct DiskMirror {
     pub name: String,
     /// Whether no client may use the disk, because this cluster is not the primary.
     pub standby: bool,
+    /// Why the peer has no copy of it, if it is left out. Only where one disk or bucket is shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub no_copy: Option<String>,
 }
 
 impl DiskMirror {
@@ -32,6 +35,7 @@ impl DiskMirror {
         Some(Self {
             name: mirrored.name,
             standby: mirrored.is_standby,
+            no_copy: None,
         })
     }
 }
@@ -116,7 +120,7 @@ pub struct Mirror {
     pub warning: Option<String>,
     /// What the state means and what to run next, if it needs an operator.
     pub advice: Option<String>,
-    /// Only in the answer to a creation, an addition or a promotion: what the standby copies lack.
+    /// Only in the answer to a creation, an addition, a promotion or a resync: what a copy lacks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub warnings: Vec<String>,

@@ -115,6 +115,20 @@ impl AdminClient {
         only(self.call_mirrors(request).await?, name)
     }
 
+    /// Sets [`DiskMirror::no_copy`] for the member `name`, if the caller may see its mirror.
+    pub(crate) async fn note_missing_copy(&self, name: &str, mark: Option<&mut DiskMirror>) {
+        if let Some(mark) = mark.filter(|it| !it.standby)
+            && let Ok(mirror) = Box::pin(self.show_mirror(&mark.name)).await
+            && mirror.left_out_disks.iter().any(|it| it == name)
+        {
+            let cause = mirror
+                .error
+                .as_deref()
+                .unwrap_or("it is being copied again");
+            mark.no_copy = Some(format!("{} has no copy of it: {cause}", mirror.peer));
+        }
+    }
+
     /// Creates a mirror, without waiting for the peer. A repeat with the same `nonce` is harmless.
     ///
     /// # Errors

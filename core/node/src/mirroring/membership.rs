@@ -11,13 +11,17 @@ use hedgerow_mirror::{
 };
 use hedgerow_protocol::{
     GROUP_DISKS_MAX, LEVEL_SAFE_DEFAULTS, LeftOut, LeftOutMember, MemberIdentity, MemberShape,
-    MirrorRecord, MirrorRound, MirrorStep, PointId, RefusalKind,
+    MirrorRecord, MirrorRound, MirrorStep, PointId, PointMember, RefusalKind,
 };
 
 use super::driver::printable;
 use super::link::Link;
 use super::replies::{failed, malformed_reply};
+use super::room::would_fit;
 use crate::control::AdminError;
+
+/// Between the checks whether a member that lacked room would fit. Each lists all of its data.
+const ROOM_CHECK_EVERY_MS: u64 = 30_000;
 
 /// How far [`follow`] has come.
 pub(super) enum Following {
@@ -55,7 +59,10 @@ pub(super) async fn create_disks(
              another name (CLI: --name)"
         )));
     }
-    follow(link, mirror, shapes, false).boxed().await.map(drop)
+    follow(link, mirror, (point, shapes), false)
+        .boxed()
+        .await
+        .map(drop)
 }
 
 /// Takes one step towards the members that `shapes` describe. No member joins a round that
@@ -63,7 +70,7 @@ pub(super) async fn create_disks(
 pub(super) async fn follow(
     link: &Link,
     mirror: &MirrorRecord,
-    shapes: Vec<MemberShape>,
+    (point, shapes): (PointId, Vec<MemberShape>),
     is_resuming: bool,
 ) -> Result<Following, AdminError> {
     if shapes.len() > GROUP_DISKS_MAX {
@@ -82,6 +89,10 @@ pub(super) async fn follow(
         |at: usize| listed(at).is_some_and(|it| is_resuming || it.retry_at > now(link));
     let mut due = missing.clone();
     due.retain(|at| mirror.members.is_empty() || !is_waiting(*at));
+    let oversized = still_oversized(link, mirror, (point, &shapes), &due)
+        .boxed()
+        .await;
+    due.retain(|at| !oversized.contains(at));
     let Some(refused) = add(link, mirror, &shapes, &due).boxed().await? else {
         return Ok(Following::Stepped);
     };
@@ -98,6 +109,9 @@ pub(super) async fn follow(
         if !missing.contains(&at) {
             member.cause.clear();
         }
+        if oversized.contains(&at) {
+            member.retry_at = WallTime(now(link).0.saturating_add(ROOM_CHECK_EVERY_MS));
+        }
         Some(member)
     });
     let left_out = LeftOut::new(left_out.collect());
@@ -110,6 +124,29 @@ pub(super) async fn follow(
         }
     }
     Ok(Following::Ready(without(shapes, &missing)))
+}
+
+/// Those of the `positions` whose members were left out for lack of room, and are not known to fit.
+async fn still_oversized(
+    link: &Link,
+    mirror: &MirrorRecord,
+    (point, shapes): (PointId, &[MemberShape]),
+    positions: &[usize],
+) -> Vec<usize> {
+    let (listed, mut oversized) = (mirror.left_out(), Vec::new());
+    for &at in positions {
+        let identity = shapes[at].identity(at);
+        let source = PointMember {
+            mirror: mirror.id,
+            point,
+            member: identity.number,
+        };
+        let lacked_room = (listed.get(identity)).is_some_and(|it| it.cause.contains(NO_ROOM));
+        if lacked_room && !matches!(would_fit(link, mirror, source, &shapes[at]).await, Ok(true)) {
+            oversized.push(at);
+        }
+    }
+    oversized
 }
 
 /// The `shapes` that are not at the `missing` positions.
@@ -213,11 +250,15 @@ pub(super) async fn pass_over(
     let given_up = first_copy_to_give_up(mirror, round, (disk, cause), now);
     if let Some((entry, retry_at)) = given_up.filter(|_| can_leave_out(link)) {
         let standby = entry.member.disk;
+        let when = match cause.starts_with(NO_ROOM) {
+            true => "when it would fit".to_owned(),
+            false => format!("at {retry_at}"),
+        };
         let member = LeftOutMember {
             identity: entry.identity,
             name: name_of(standby),
             cause: printable(&format!(
-                "its first copy was given up, and starts again at {retry_at}: {cause}"
+                "its first copy was given up, and starts again {when}: {cause}"
             )),
             retry_at,
         };

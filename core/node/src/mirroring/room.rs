@@ -12,8 +12,8 @@ use futures_util::future::join_all;
 use hedgerow_env::StoreId;
 use hedgerow_mirror::{PoolGauge, RoundBalance, limits_rounds};
 use hedgerow_protocol::{
-    MirrorPull, MirrorPulled, MirrorRecord, NodeRecord, NodeReply, NodeRequest, PointId,
-    PointMember, PoolReport, Residence, Roles,
+    MemberShape, MirrorPull, MirrorPulled, MirrorRecord, NodeRecord, NodeReply, NodeRequest,
+    PointId, PointMember, PoolReport, Residence, Roles,
 };
 
 use super::MirrorDriver;
@@ -94,6 +94,25 @@ impl MirrorDriver {
         Ok(RoomReservation { room, bytes })
     }
 
+    /// What rounds may still write to all data pools together.
+    async fn spare_bytes(&self) -> u64 {
+        let (view, mut asked) = (self.groups.directory().view(), Vec::new());
+        for node in &view.topology.nodes {
+            if node.roles.contains(Roles::HBLOCK) {
+                for pool in &node.stores {
+                    asked.push(self.report_of_pool(node, pool.store));
+                }
+            }
+        }
+        let mut spare_bytes = 0;
+        for (_, report) in join_all(asked).await {
+            let mut gauge = PoolGauge::default();
+            gauge.measured(self.env.now(), report.as_ref(), 0);
+            spare_bytes += gauge.spare_bytes();
+        }
+        spare_bytes
+    }
+
     async fn report_of_pool(
         &self,
         node: &NodeRecord,
@@ -128,16 +147,45 @@ pub(super) async fn balance_of(
         if entry.is_none() || base.is_some_and(|base| base.id == point) {
             continue;
         }
-        let mut offset = first_data_byte(shape.kind, shape.container_bytes);
-        while offset < shape.size_bytes {
-            let request = MirrorPull::Changes(source, base.map(|it| it.id), offset);
-            let MirrorPulled::Changes(ranges, next) = link.pull(request, 0).await?.0 else {
-                return Err(malformed_reply());
-            };
-            balance.add(&ranges);
-            let next = Some(next.unwrap_or(shape.size_bytes)).filter(|next| *next >= offset);
-            offset = next.ok_or_else(malformed_reply)?;
-        }
+        let base = base.map(|it| it.id);
+        add_changes(link, (source, base), shape, &mut balance).await?;
     }
     Ok(balance)
+}
+
+/// Whether the pools have room for a first copy of `source`, uncompressed and with as many copies
+/// as the mirror's first standby has.
+pub(super) async fn would_fit(
+    link: &Link,
+    mirror: &MirrorRecord,
+    source: PointMember,
+    shape: &MemberShape,
+) -> Result<bool, AdminError> {
+    let Some(standby) = mirror.members.first() else {
+        return Ok(true);
+    };
+    let standby = link.driver.control.disk_source(&standby.name).await?;
+    let copies = u64::from(standby.disk.policy.replication_factor).max(1);
+    let mut balance = RoundBalance::default();
+    add_changes(link, (source, None), shape, &mut balance).await?;
+    Ok(balance.fits_in(link.driver.spare_bytes().await / copies))
+}
+
+async fn add_changes(
+    link: &Link,
+    (source, base): (PointMember, Option<PointId>),
+    shape: &MemberShape,
+    balance: &mut RoundBalance,
+) -> Result<(), AdminError> {
+    let mut offset = first_data_byte(shape.kind, shape.container_bytes);
+    while offset < shape.size_bytes {
+        let request = MirrorPull::Changes(source, base, offset);
+        let MirrorPulled::Changes(ranges, next) = link.pull(request, 0).await?.0 else {
+            return Err(malformed_reply());
+        };
+        balance.add(&ranges);
+        let next = Some(next.unwrap_or(shape.size_bytes)).filter(|next| *next >= offset);
+        offset = next.ok_or_else(malformed_reply)?;
+    }
+    Ok(())
 }

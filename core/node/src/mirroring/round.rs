@@ -58,7 +58,7 @@ pub(super) async fn copy(
     let (began, asked) = (driver.env.now(), driver.env.cluster_time().earliest);
     let description = link.describe(mirror.id, point).await?;
     let open = round_to_resume(mirror, point).filter(|open| open.point == point);
-    let following = membership::follow(link, mirror, description.members, open.is_some());
+    let following = membership::follow(link, mirror, (point, description.members), open.is_some());
     let shapes = match following.boxed().await {
         Ok(Following::Ready(shapes)) => shapes,
         // The revert of a resync is still running.

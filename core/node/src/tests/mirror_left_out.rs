@@ -17,12 +17,19 @@ async fn rename(at: &Machine, name: &str, new_name: &str) {
 
 /// `ams` mirrors `db`, `log` and `new`. `fra` has its own disk `log`, and has copied the others.
 async fn without_log() -> (Cluster, Machine, Machine) {
+    let (world, ams, fra) = with_a_taken_name().await;
+    mirror(&ams, |it| it.state() == MirrorState::Incomplete).await;
+    (world, ams, fra)
+}
+
+/// As [`without_log`], before anything is copied.
+async fn with_a_taken_name() -> (Cluster, Machine, Machine) {
     let (world, ams, fra) = unmirrored().await;
     let spec = form(json!({"name": "log", "size_bytes": 2 * MIB, "class": "bronze"}));
     fra.admin().provision_disk(spec, None).await.unwrap();
     let spec = form(json!({"disks": ["db", "log", "new"], "peer": "fra", "every_seconds": 3600}));
     ams.admin().create_mirror(spec, None).await.unwrap();
-    mirror(&ams, |it| it.state() == MirrorState::Incomplete).await;
+    mirror(&ams, |it| it.is_accepted).await;
     (world, ams, fra)
 }
 
@@ -79,11 +86,12 @@ async fn the_other_disks_are_copied_and_a_forced_promotion_names_what_it_lacks()
 
 #[tokio::test(start_paused = true)]
 async fn a_planned_failover_waits_for_a_left_out_disk() {
-    let (_world, ams, fra) = without_log().await;
+    let (_world, ams, fra) = with_a_taken_name().await;
     write(&ams, "log", 2).await;
     change(&ams, MirrorAction::Demote).await;
     let demoted = mirror(&ams, |it| {
-        it.role == hedgerow_protocol::MirrorRole::Demoted(it.safe_point().map(|it| it.id))
+        let safe = it.safe_point().map(|it| it.id);
+        safe.is_some() && it.role == hedgerow_protocol::MirrorRole::Demoted(safe)
     });
     assert_eq!(demoted.await.state(), MirrorState::Demoting);
     let (admin, promote) = (fra.admin(), MirrorAction::Promote { force: false });
@@ -122,4 +130,45 @@ async fn a_resync_copies_a_disk_again_once_its_former_standby_is_renamed() {
     mirror(&fra, MirrorRecord::is_complete).await;
     assert_eq!(await_members(&ams).await.disks, ["db", "log"]);
     assert!(holds(&fra, "log-of-fra", 2).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_left_out_disk_is_named_by_itself_by_a_drill_and_by_a_refused_demotion() {
+    let (_world, ams, fra) = without_log().await;
+    let admin = ams.admin();
+    let copied = admin.show_disk("db").await.unwrap().mirror.unwrap();
+    assert_eq!(copied.no_copy, None);
+    let left_out = admin.show_disk("log").await.unwrap().mirror.unwrap();
+    assert!(left_out.no_copy.unwrap().contains("delete or rename"));
+    let drill = fra.admin().drill_mirror("db", "-drill").await.unwrap();
+    assert_eq!(drill.left_out_disks, ["log"]);
+
+    let seen = admin.show_mirror("db").await.unwrap();
+    let demoted = admin.change_mirror(&seen, MirrorAction::Demote).await;
+    let refusal = demoted.unwrap_err().message;
+    assert!(refusal.contains("mirror remove db log`"), "{refusal}");
+    assert!(admin.show_mirror("db").await.unwrap().serving);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resync_keeps_the_data_of_a_disk_that_the_peer_left_out_or_removed() {
+    let (_world, ams, fra) = without_log().await;
+    change(&fra, MirrorAction::Promote { force: true }).await;
+    mirror(&fra, MirrorRecord::is_serving).await;
+    leave(&fra, "new").await.unwrap();
+    write(&ams, "log", 2).await;
+    write(&ams, "new", 2).await;
+    change(&ams, MirrorAction::Demote).await;
+    mirror(&ams, |it| {
+        it.role == hedgerow_protocol::MirrorRole::Demoted(it.newest())
+    })
+    .await;
+    let (admin, resync) = (ams.admin(), MirrorAction::Resync { full: false });
+    let seen = admin.show_mirror("db").await.unwrap();
+    let resynced = admin.change_mirror(&seen, resync).await.unwrap();
+    assert_eq!(resynced.disks, ["db"]);
+    assert!(resynced.warnings[0].starts_with("log has left mirror db"));
+    assert!(resynced.warnings[1].starts_with("new has left mirror db"));
+    mirror(&ams, |it| !it.contents.is_resyncing).await;
+    assert!(holds(&ams, "log", 2).await && holds(&ams, "new", 2).await);
 }

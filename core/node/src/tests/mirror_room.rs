@@ -179,14 +179,16 @@ async fn a_round_that_frees_space_goes_on_above_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn a_first_copy_that_does_not_fit_is_removed_from_all_members() {
-    let (_world, ams, fra) = paired().await;
+    let (world, ams, fra) = paired().await;
     write(&ams, "log", 0..OVERSIZED_MIB, 1).await;
     create_mirror(&ams).await;
-    mirror(&fra, lacks_room).await;
+    mirror(&fra, |it| !it.points.is_empty()).await;
 
     discard(&ams, "log", 0..OVERSIZED_MIB).await;
     write(&ams, "db", 0..12, 2).await;
     change(&ams, MirrorAction::Sync).await;
+    world.env.sleep(2 * A_WHILE).await;
+    mirror(&fra, MirrorRecord::is_complete).await;
     check_caught_up(&ams, &fra).await;
 }
 
@@ -196,12 +198,14 @@ async fn a_first_copy_that_does_not_fit_is_left_out_and_tried_again() {
     write(&ams, "db", 0..1, 1).await;
     write(&ams, "log", 0..OVERSIZED_MIB, 1).await;
     create_mirror(&ams).await;
-    mirror(&fra, lacks_room).await;
     let copied = mirror(&fra, |it| !it.points.is_empty()).await;
     assert_eq!(copied.left_out_names(), ["log"]);
     let causes = copied.left_out().causes().unwrap();
     assert!(causes.contains("no room"), "{causes}");
     assert!(fra.admin().find_disk("log").await.is_err());
+    // No copy begins while it would not fit.
+    world.env.sleep(4 * A_WHILE).await;
+    assert_eq!(mirror(&fra, |_| true).await.run, copied.run);
 
     discard(&ams, "log", 2..OVERSIZED_MIB).await;
     change(&ams, MirrorAction::Sync).await;

@@ -3,6 +3,7 @@
 //! Does not: copy or compare data. `crate::mirroring` does, and calls this layer through `control`.
 
 mod control;
+mod lacking;
 mod members;
 mod membership;
 mod owners;

@@ -1,6 +1,6 @@
 //! Operators' requests on mirrors.
 //!
-//! Invariant: a forced promotion, a demotion and a deletion never wait for the peer.
+//! Invariant: a forced promotion, a demotion and a deletion succeed without the peer.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use hedgerow_protocol::{
 };
 
 use super::Mirrors;
+use super::lacking::released_members;
 use crate::control::AdminError;
 use crate::mirroring::{POLL_TIMEOUT, failed, malformed_reply};
 
@@ -31,6 +32,8 @@ pub(in crate::admin) enum MirrorWarnings {
     OfAddition(Vec<VirtualDiskId>),
     /// With the secondary's record from before.
     OfPromotion(Box<MirrorRecord>),
+    /// With the record from before.
+    OfResync(Box<MirrorRecord>),
 }
 
 impl From<Obstacle> for AdminError {
@@ -124,6 +127,7 @@ impl Mirrors {
                     texts.extend(Box::pin(self.promotion_warnings(mirror)).await);
                     texts
                 }
+                MirrorWarnings::OfResync(before) => released_members(before, &members),
             };
             report.set_warnings(&texts);
         }
@@ -203,7 +207,11 @@ impl Mirrors {
                     .map(Option::as_ref)
                     .map_err(AdminError::text);
                 match action {
-                    A::Resync { full } => Some(resync(mirror, answer, full)?),
+                    A::Resync { full } => {
+                        let (step, at_peer) =
+                            (resync(mirror, answer, full)?, answer.ok().flatten());
+                        Some(Box::pin(self.sparing_unshared(mirror, at_peer, step)).await?)
+                    }
                     _ => promotion(mirror, answer)?,
                 }
             }
@@ -251,6 +259,7 @@ impl Mirrors {
     }
 
     async fn demote(&self, mirror: &MirrorRecord, nonce: u64) -> Result<(), AdminError> {
+        Box::pin(self.check_none_left_out(mirror)).await?;
         let members = || mirror.members.iter();
         try_join_all(members().map(|member| self.check_logged_out(member))).await?;
         let give_up = self.env.now() + RELEASE_TIMEOUT;

@@ -44,6 +44,8 @@ impl AdminService {
                             (mirror.role, action)
                         {
                             warnings = MirrorWarnings::OfPromotion(Box::new(mirror));
+                        } else if matches!(action, MirrorAction::Resync { .. }) {
+                            warnings = MirrorWarnings::OfResync(Box::new(mirror));
                         }
                     }
                     Err(AdminError::Refused(RefusalKind::NOT_FOUND, _))
