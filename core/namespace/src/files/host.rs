@@ -42,6 +42,9 @@ pub trait ShareHost: Send + Sync {
 pub trait Admitted: Send {
     /// It has an answer, even if that is a refusal, and has moved `bytes`.
     fn succeed(self: Box<Self>, bytes: u64);
+
+    /// It is about to fail on corrupt data.
+    fn blame_corruption(&self) {}
 }
 
 /// One snapshot of a share.

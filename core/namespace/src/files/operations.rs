@@ -347,7 +347,8 @@ impl FileSystem {
             let result = work.await;
             match &result {
                 Ok(value) => admitted.succeed(moved(value)),
-                Err(FileError::Unavailable(_) | FileError::Unknown | FileError::Damaged(_)) => {}
+                Err(FileError::Damaged(_)) => admitted.blame_corruption(),
+                Err(FileError::Unavailable(_) | FileError::Unknown) => {}
                 Err(_) => admitted.succeed(0),
             }
             result

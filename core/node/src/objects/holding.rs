@@ -241,6 +241,10 @@ impl Holding {
         let served = self.serve_in_time(action, data, payer).await;
         match &served {
             Ok((_, data)) => request.succeed(bytes.max(data.len() as u64)),
+            Err(ObjectError::Damaged(_)) => {
+                request.blame_corruption();
+                times.note(IoStage::Corruption);
+            }
             Err(error) if is_failure(error) => {}
             Err(_) => request.succeed(0),
         }

@@ -52,6 +52,10 @@ impl Admitted for Metered<'_> {
     fn succeed(self: Box<Self>, bytes: u64) {
         self.0.succeed(bytes);
     }
+
+    fn blame_corruption(&self) {
+        self.0.blame_corruption();
+    }
 }
 
 impl Host {

@@ -89,15 +89,22 @@ impl Stages {
         for (_, wait) in std::mem::take(&mut self.open) {
             self.add(wait);
         }
-        let waited_us: u64 = self.closed.iter().map(|time| time.duration_us).sum();
-        self.add(StageTime {
-            stage: IoStage::Proxy,
-            node: None,
-            duration_us: self.charged_until_us - waited_us,
-        });
+        self.charge_rest(now_us, IoStage::Proxy);
         self.closed.retain(|time| time.duration_us > 0);
         self.closed.sort_by_key(|time| Reverse(time.duration_us));
         self.closed
+    }
+
+    /// Charges `stage` with the time so far that no wait has.
+    pub(super) fn charge_rest(&mut self, now_us: u64, stage: IoStage) {
+        self.charge(now_us);
+        let open = self.open.iter().map(|(_, wait)| wait);
+        let waited_us: u64 = open.chain(&self.closed).map(|time| time.duration_us).sum();
+        self.add(StageTime {
+            stage,
+            node: None,
+            duration_us: self.charged_until_us - waited_us,
+        });
     }
 
     fn charge(&mut self, now_us: u64) {

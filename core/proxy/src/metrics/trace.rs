@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hedgerow_env::{Env, Instant, NodeId};
-use hedgerow_protocol::{IoStage, StageTime};
+use hedgerow_net::GroupClient;
+use hedgerow_protocol::{IoStage, LEVEL_SAFE_DEFAULTS, StageTime};
 
 use super::stages::{Stages, WaitId};
 use super::{locked, microseconds};
@@ -34,6 +35,14 @@ struct Shared {
 impl Shared {
     fn elapsed_us(&self, now: Instant) -> u64 {
         microseconds(self.began, now)
+    }
+}
+
+/// [`IoStage::Corruption`], once every node can decode that stage.
+pub(crate) fn corruption_stage(groups: &GroupClient) -> IoStage {
+    match groups.directory().view().state.feature_level >= LEVEL_SAFE_DEFAULTS {
+        true => IoStage::Corruption,
+        false => IoStage::Read,
     }
 }
 
@@ -112,6 +121,14 @@ impl Trace {
             ids: (open(first), others.iter().map(open).collect()),
             began_us: first.elapsed_us(now),
             node,
+        }
+    }
+
+    /// Charges `stage` with the time so far that no wait has.
+    pub(crate) fn charge_rest(&self, stage: IoStage) {
+        for request in self.requests() {
+            let now_us = request.elapsed_us(request.env.now());
+            locked(&request.stages).charge_rest(now_us, stage);
         }
     }
 

@@ -38,7 +38,7 @@ use crate::dedup::{Dedup, Freshness, locate_blobs};
 use crate::error::IoError;
 use crate::fence::Fences;
 use crate::lease::{DiskLease, SingleFlight};
-use crate::metrics::Trace;
+use crate::metrics::{Trace, Wait, corruption_stage};
 use crate::pacing::Pacing;
 use crate::pieces::Piece;
 use crate::place::Place;
@@ -209,12 +209,18 @@ impl MapReader {
                 let cause = format!("{place} has no usable copy");
                 return Err(IoError::Unavailable(cause));
             }
-            let wait = trace.backoff();
-            if damaged.is_watching() {
-                self.fetcher.blame_corruption(&wait);
-            }
+            let _wait = self.begin_pause(trace, &damaged);
             self.lease.pause(&mut backoff, None).await;
         }
+    }
+
+    /// Begins the wait before a read's next attempt.
+    fn begin_pause<'a>(&self, trace: &'a Trace, damaged: &DamageWatch) -> Wait<'a> {
+        let wait = trace.backoff();
+        if damaged.is_watching() {
+            wait.restage(corruption_stage(&self.groups));
+        }
+        wait
     }
 
     /// Fetches `extents` for a client, and follows up what that shows about their members.

@@ -6,15 +6,17 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use hedgerow_env::Env;
+use hedgerow_net::GroupClient;
 use hedgerow_protocol::{DiskRecord, IoKind, IoStage, QosLimits};
 
 use super::throttle::{Queued, Throttle};
-use crate::metrics::{DiskMeter, Timer};
+use crate::metrics::{DiskMeter, Timer, corruption_stage};
 use crate::proxy::Proxy;
 
 /// The requests of one disk. Its figures are shown for as long as this lives.
 pub struct Traffic {
     env: Env,
+    groups: GroupClient,
     throttle: Throttle,
     queued: Queued,
     meter: Arc<DiskMeter>,
@@ -32,6 +34,7 @@ impl Traffic {
     pub fn new(proxy: &Proxy, disk: &DiskRecord) -> Self {
         Self {
             env: proxy.env().clone(),
+            groups: proxy.groups().clone(),
             throttle: Throttle::default(),
             queued: Queued::default(),
             meter: DiskMeter::new(Arc::clone(proxy.metrics()), disk.disk, disk.name.clone()),
@@ -67,6 +70,13 @@ impl MeteredRequest<'_> {
         let turn = (traffic.throttle).wait_for(&traffic.env, operations, bytes, &traffic.queued);
         let turn = pin!(turn);
         self.timer.trace().during(IoStage::Throttle, turn).await;
+    }
+
+    /// Says that it has failed on corrupt data. Its reads are not timed one by one, so that cause
+    /// gets all the time that it has not waited for anything else.
+    pub fn blame_corruption(&self) {
+        let stage = corruption_stage(&self.traffic.groups);
+        self.timer.trace().charge_rest(stage);
     }
 
     /// Counts it as done, with the `bytes` that it has transferred. Later requests wait for those

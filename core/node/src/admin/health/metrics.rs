@@ -12,9 +12,9 @@ use futures_util::future::{FutureExt as _, join, join_all};
 use hedgerow_env::{NodeId, TenantId, VirtualDiskId};
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
-    DiskCounts, IoCounts, IoKind, IoStage, LEVEL_SAFE_DEFAULTS, MetricsQuery, MetricsReply,
-    MetricsReport, MetricsRequest, NodeMetrics, NodeRecord, NodeReply, NodeRequest, NodeState,
-    Principal, Roles, SLOW_REQUESTS_MAX, SlowRequest,
+    DiskCounts, IoCounts, IoStage, LEVEL_SAFE_DEFAULTS, MetricsQuery, MetricsReply, MetricsReport,
+    MetricsRequest, NodeMetrics, NodeRecord, NodeReply, NodeRequest, NodeState, Principal, Roles,
+    SLOW_REQUESTS_MAX,
 };
 
 use super::Health;
@@ -191,14 +191,11 @@ fn sum(answers: Vec<(&NodeRecord, Option<NodeMetrics>)>) -> MetricsReport {
 
 /// Replaces the steps that a bucket's holder has timed with the whole requests that its gateways
 /// have. A step that took longer than all of those is part of none, such as an upload through REST.
-fn prefer_gateways(sum: &mut NodeMetrics, mut at_gateways: NodeMetrics) {
+fn prefer_gateways(sum: &mut NodeMetrics, at_gateways: NodeMetrics) {
     let Some(slowest_us) = at_gateways.slow_requests.first().map(|it| it.latency_us) else {
         return;
     };
     let requests = &mut sum.slow_requests;
-    for step in &*requests {
-        blame_corruption(step, &mut at_gateways.slow_requests);
-    }
     requests.retain(|request| request.latency_us > slowest_us);
     let times = requests.iter_mut().flat_map(|request| &mut request.stages);
     for time in times.filter(|time| time.stage == IoStage::Proxy) {
@@ -207,24 +204,6 @@ fn prefer_gateways(sum: &mut NodeMetrics, mut at_gateways: NodeMetrics) {
     requests.extend(at_gateways.slow_requests);
     requests.truncate(SLOW_REQUESTS_MAX);
     sum.total = at_gateways.total;
-}
-
-/// A gateway sees only that it waits for the holder. If the holder's `step` was held up by corrupt
-/// data, then so were the gateways' reads that ran at its midpoint.
-fn blame_corruption(step: &SlowRequest, at_gateways: &mut [SlowRequest]) {
-    if (step.stages.first()).is_none_or(|time| time.stage != IoStage::Corruption) {
-        return;
-    }
-    let midpoint_age_ms = step.age_ms.saturating_sub(step.latency_us / 2000);
-    for request in at_gateways.iter_mut().filter(|it| it.kind == IoKind::Read) {
-        let end_age_ms = request.age_ms.saturating_sub(request.latency_us / 1000);
-        if (end_age_ms..=request.age_ms).contains(&midpoint_age_ms) {
-            let times = request.stages.iter_mut();
-            for time in times.filter(|time| time.stage == IoStage::Holder) {
-                (time.stage, time.node) = (IoStage::Corruption, step.stages[0].node);
-            }
-        }
-    }
 }
 
 /// One entry for each disk, busiest first. Several proxies report a disk that has just moved.

@@ -1,5 +1,6 @@
 //! Shares through whole nodes, and what their tests have in common.
 
+mod corruption;
 mod holding;
 mod management;
 mod restore;

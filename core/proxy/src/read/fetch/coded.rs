@@ -15,7 +15,7 @@ use hedgerow_protocol::{
 use super::assemble::{Plain, Reply};
 use super::{FetchError, Fetched, Fetcher, Wanted};
 use crate::container::Container;
-use crate::metrics::Trace;
+use crate::metrics::{Trace, corruption_stage};
 use crate::read::suspects::Lacking;
 use crate::timeouts::REFRESH_TIMEOUT;
 use crate::transport::by_distance;
@@ -166,7 +166,7 @@ impl Fetcher {
             }
             Ok(HBlockReply::Refused(HBlockRefusal::Missing)) => Err(Fetched::Missing),
             Ok(HBlockReply::Refused(HBlockRefusal::Damaged)) => {
-                self.blame_corruption(&wait);
+                wait.restage(corruption_stage(&self.groups));
                 Err(Fetched::Damaged)
             }
             Ok(_) | Err(_) => Err(Fetched::Nothing),

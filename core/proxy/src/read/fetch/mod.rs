@@ -26,9 +26,8 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, Env, Instant, Phase, StoreId, event};
 use hedgerow_net::{CallOptions, GroupClient, Message, Peer, Rpc, ServiceId};
 use hedgerow_protocol::{
-    Digest, GrainMask, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, LEVEL_SAFE_DEFAULTS,
-    MapTarget, PlacementMember, SERVICE_HBLOCK, UNIT_BYTES_MAX, UnitEncoding, UnitRecord, decode,
-    encode,
+    Digest, GrainMask, HBlockRefusal, HBlockReply, HBlockRequest, IoStage, MapTarget,
+    PlacementMember, SERVICE_HBLOCK, UNIT_BYTES_MAX, UnitEncoding, UnitRecord, decode, encode,
 };
 
 use self::assemble::{Plain, Reply, assemble};
@@ -38,7 +37,7 @@ use super::suspects::{Lacking, suspects};
 use crate::cache::DiskCache;
 use crate::cipher::Keys;
 use crate::container::{Container, KnownExtent};
-use crate::metrics::{Trace, Wait};
+use crate::metrics::{Trace, corruption_stage};
 use crate::timeouts::REFRESH_TIMEOUT;
 use crate::transport::by_distance;
 use crate::unit::{UnitError, check, is_stored_plain};
@@ -367,16 +366,9 @@ impl Fetcher {
         if matches!(fetched, Fetched::Units(_)) {
             self.record_latency(store, want.size(), self.env.now().since(began));
         } else if matches!(fetched, Fetched::Damaged) {
-            self.blame_corruption(&wait);
+            wait.restage(corruption_stage(&self.groups));
         }
         (store, fetched)
-    }
-
-    /// Counts `wait` as [`IoStage::Corruption`], once every node can decode that stage.
-    pub(super) fn blame_corruption(&self, wait: &Wait<'_>) {
-        if self.groups.directory().view().state.feature_level >= LEVEL_SAFE_DEFAULTS {
-            wait.restage(IoStage::Corruption);
-        }
     }
 
     fn record_latency(&self, store: StoreId, size: Option<SizeClass>, latency: Duration) {
