@@ -102,6 +102,7 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "id": "0000000000000001", "name": "n1", "state": "up", "reason": "",
         "roles": ["pages", "hblock", "proxy"], "address": "n1:7100", "data_centre": "", "rack": "",
         "failed": false, "replaced_by": null, "maintenance": false, "suspect": null,
+        "maintenance_ends_at": null,
         "drained": false, "containers": null, "metadata_replicas": null,
         "tls": null, "exposed": null, "certificate_expires": null, "authority_expires": null,
         "api_certificate_expires": null, "host": null,
