@@ -16,6 +16,16 @@ const PATIENCE_MIN_MS: u64 = 15_000;
 const PATIENCE_MAX_MS: u64 = 3_600_000;
 /// A first copy that keeps failing delays the others for at most a third of the time.
 const RETRY_FACTOR: u64 = 4;
+/// The space of a copy that was given up is freed in the background.
+const FREEING_MIN_MS: u64 = 60_000;
+/// Between the checks whether a member that lacked room would fit.
+pub const ROOM_CHECK_EVERY_MS: u64 = 30_000;
+
+/// Whether the member's first copy was given up for lack of room, or for a cause that is not kept.
+#[must_use]
+pub fn may_lack_room(member: &LeftOutMember) -> bool {
+    member.retry_at != WallTime(0) && (member.cause.is_empty() || member.cause.contains(NO_ROOM))
+}
 
 fn has_failed_for(own: &MirrorRecord, duration_ms: u64, now: WallTime) -> bool {
     let mut faults = own.observed.fault.iter();
@@ -36,7 +46,7 @@ pub fn is_failure_lasting(own: &MirrorRecord, now: WallTime) -> bool {
 /// `disk` for `cause`, and has left `round` behind.
 ///
 /// The copy cannot be resumed from a later point, so the mirror first waits for as long as the
-/// round has taken. It does not wait for room.
+/// round has taken. It waits for room only if another copy was given up, which may still hold it.
 #[must_use]
 pub fn first_copy_to_give_up(
     own: &MirrorRecord,
@@ -46,19 +56,47 @@ pub fn first_copy_to_give_up(
 ) -> Option<(MemberEntry, WallTime)> {
     let spent_ms = round.totals.duration_ms.max(PATIENCE_MIN_MS);
     let has_stopped = own.round.iter().any(|before| before.cursor == round.cursor);
-    let is_lasting = has_stopped && has_failed_for(own, spent_ms.min(PATIENCE_MAX_MS), now);
     let lacks_room = cause.starts_with(NO_ROOM);
-    if own.members.len() < 2 || !(is_lasting || lacks_room) {
+    let (mut entries, listed) = (own.entries(), own.left_out());
+    let is_absent =
+        |member: &LeftOutMember| entries.iter().all(|it| it.identity != member.identity);
+    let may_be_freed = (listed.members().iter()).any(|it| may_lack_room(it) && is_absent(it));
+    let least_ms = if lacks_room {
+        FREEING_MIN_MS
+    } else {
+        PATIENCE_MIN_MS
+    };
+    let patience_ms = spent_ms.clamp(least_ms, PATIENCE_MAX_MS);
+    let is_lasting = has_stopped && has_failed_for(own, patience_ms, now);
+    let is_hopeless = is_lasting || lacks_room && !may_be_freed;
+    if own.members.len() < 2 || !is_hopeless {
         return None;
     }
-    let mut entries = own.entries();
     let failed = entries.iter().position(|it| it.member.disk == disk)?;
     // A first copy earlier in the round may have taken the room that this member lacks.
     let first = if lacks_room { 0 } else { failed };
     let is_uncopied = |it: &MemberEntry| own.points.last().is_none_or(|point| !it.is_in(point));
     let entry = entries.drain(first..=failed).rfind(is_uncopied)?;
-    let pause_ms = spent_ms.saturating_mul(RETRY_FACTOR);
+    // The check for room decides when the copy starts again, unless it has just proved wrong.
+    let was_checked = listed.get(entry.identity).is_some_and(may_lack_room);
+    let pause_ms = match lacks_room && !was_checked {
+        true => ROOM_CHECK_EVERY_MS,
+        false => spent_ms.saturating_mul(RETRY_FACTOR),
+    };
     Some((entry, WallTime(now.0.saturating_add(pause_ms))))
+}
+
+/// The most bytes of which the nodes can hold `copies` copies, no two of them on one node.
+#[must_use]
+pub fn room_for_copies(mut spare_by_node: Vec<u64>, copies: u64) -> u64 {
+    spare_by_node.sort_unstable();
+    let mut room_bytes = u64::MAX;
+    // The roomiest node holds at most one copy, so the others have to hold the rest.
+    for rest in (1..=copies).rev() {
+        room_bytes = room_bytes.min(spare_by_node.iter().sum::<u64>() / rest);
+        spare_by_node.pop();
+    }
+    room_bytes
 }
 
 /// What `own` leaves out, and `member` too.
@@ -122,7 +160,49 @@ mod tests {
     #[test]
     fn a_member_with_a_finished_copy_is_never_left_out() {
         assert_eq!(given_up(0, (2, "down"), 15_000), None);
-        assert_eq!(given_up(0, (2, NO_ROOM), 15_000), Some((1, 75_000)));
+        assert_eq!(given_up(0, (2, NO_ROOM), 15_000), Some((1, 45_000)));
+    }
+
+    fn oversized(identity: MemberIdentity) -> LeftOutMember {
+        LeftOutMember {
+            identity,
+            name: "big".into(),
+            cause: NO_ROOM.into(),
+            retry_at: WallTime(1),
+        }
+    }
+
+    #[test]
+    fn a_first_copy_waits_for_the_room_of_one_that_was_given_up() {
+        let retry_at = |listed, now_ms| {
+            let (mut own, round) = failing(20_000);
+            own.set_left_out(&LeftOut::new(vec![oversized(listed)]));
+            let failure = (VirtualDiskId(1), NO_ROOM);
+            first_copy_to_give_up(&own, &round, failure, WallTime(now_ms)).map(|it| it.1.0)
+        };
+        let (other, itself) = (MemberIdentity::new(2, 7), MemberIdentity::new(0, 7));
+        assert_eq!(retry_at(other, 59_999), None);
+        assert_eq!(retry_at(other, 60_000), Some(90_000));
+        assert_eq!(retry_at(itself, 0), Some(80_000));
+    }
+
+    #[test]
+    fn a_member_whose_cause_is_not_kept_is_checked_for_room() {
+        let members = (0..5).map(|number| oversized(MemberIdentity::new(number, 7)));
+        let listed = LeftOut::new(members.collect());
+        assert!(listed.members().iter().all(may_lack_room));
+        let mut unreadable = oversized(MemberIdentity::new(0, 7));
+        unreadable.cause = "down".into();
+        assert!(!may_lack_room(&unreadable));
+    }
+
+    #[test]
+    fn each_copy_needs_room_on_a_node_of_its_own() {
+        assert_eq!(room_for_copies(vec![1000, 10, 1000], 3), 10);
+        assert_eq!(room_for_copies(vec![1000, 10, 1000], 2), 1005);
+        assert_eq!(room_for_copies(vec![30, 1000, 10, 20], 3), 30);
+        assert_eq!(room_for_copies(vec![10, 20], 1), 30);
+        assert_eq!(room_for_copies(vec![10, 20], 3), 0);
     }
 
     #[test]

@@ -24,10 +24,21 @@ const LARGE_ONE_IN: u64 = 12;
 pub(super) async fn run(sites: Sites, side: usize) {
     let (nodes, mut errors) = (sites.clusters[side].indexes(), 0);
     let mut random = sites.world.random("client");
+    let mut is_first_copy = side == 1;
     while !sites.with(|state| state.is_ending) {
+        let mut spared = Vec::new();
+        if is_first_copy {
+            // Until a new standby joins the mirror only access rules keep clients out, and these
+            // clients enter below those.
+            let shown = sites.show(side).await;
+            let record = shown.map(|it| it.record).unwrap_or_default();
+            spared = sites.plan.members();
+            spared.retain(|member| record.members.iter().all(|it| it.name != member.name()));
+            is_first_copy = record.points.is_empty() || !record.is_complete();
+        }
         let turn = sites.turns[side].lock().await;
         let (own, seed) = (sites.clone(), random.bits());
-        let work = move |node| session(own, side, node, seed);
+        let work = move |node| session(own, side, node, seed, spared);
         let outcome = sites.on(side, nodes[errors % nodes.len()], work).await;
         drop(turn);
         errors += usize::from(outcome.is_err());
@@ -38,13 +49,20 @@ pub(super) async fn run(sites: Sites, side: usize) {
     }
 }
 
-async fn session(sites: Sites, side: usize, node: Node, seed: u64) -> Result<(), String> {
+async fn session(
+    sites: Sites,
+    side: usize,
+    node: Node,
+    seed: u64,
+    spared: Vec<Member>,
+) -> Result<(), String> {
     let (env, mut random) = (node.env().clone(), Random::from_seed(seed));
     let (mut mount, members) = (Mount::new(node, String::new()), sites.members(side));
     let writing = async {
         for _ in 0..=random.below(SESSION_WRITES) {
             let member = members[random.index(members.len())];
-            if member == Member::LARGE_DISK && !random.chance(1, LARGE_ONE_IN) {
+            let is_passed = member == Member::LARGE_DISK && !random.chance(1, LARGE_ONE_IN);
+            if is_passed || spared.contains(&member) {
                 continue;
             }
             let opened = mount.open(member).await?;

@@ -84,17 +84,14 @@ impl Operator<'_> {
         sites
             .wait(1, "the standby disks", |it| !it.members.is_empty())
             .await?;
+        sites.env.spawn("client", clients::run(sites.clone(), 1));
         for side in 0..2 {
             sites
                 .env
                 .spawn("oracle", oracle::inspect(sites.clone(), side));
         }
         let is_copied = |it: &MirrorRecord| !it.points.is_empty() && it.is_complete();
-        sites.wait(1, "the first point", is_copied).await?;
-        // A first copy that is given up gets a new standby. Until that joins the mirror only access
-        // rules keep clients out, and these clients enter below those.
-        sites.env.spawn("client", clients::run(sites.clone(), 1));
-        Ok(())
+        sites.wait(1, "the first point", is_copied).await.map(drop)
     }
 
     async fn perform(&mut self, episode: Episode) -> Result<(), Failure> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use hedgerow_env::Instant;
 use hedgerow_protocol::{MirrorAction, MirrorHandover, MirrorRecord, MirrorRole, MirrorState};
 
-use super::mirror::own_failure;
+use super::mirror::{failure, own_failure};
 use super::{Mirror, MirrorVerification};
 use crate::{AdminClient, AdminError, ErrorCode};
 
@@ -41,7 +41,7 @@ pub enum MirrorGoal {
     Resynced,
     /// The peer has a point with all of the present members.
     MembersCopied,
-    /// The same, or an error is known, or a few seconds have passed.
+    /// The same, or a new error is known, or a few seconds have passed.
     MembersAccepted,
     /// The peer has a point from after the last change of members.
     MembersReleased,
@@ -74,7 +74,8 @@ impl MirrorGoal {
             }
             Self::MembersAccepted => {
                 let is_copied = Self::MembersCopied.is_reached(first, mirror, waited);
-                is_copied || mirror.error.is_some() || waited >= ACCEPT_TIMEOUT
+                let is_old = only_leaves_out(mirror) && mirror.error == failure(first);
+                is_copied || mirror.error.is_some() && !is_old || waited >= ACCEPT_TIMEOUT
             }
             Self::Resynced => !record.contents.is_resyncing,
         }
@@ -93,6 +94,14 @@ impl MirrorGoal {
             _ => None,
         }
     }
+}
+
+/// Whether the mirror's error only names left-out members, so that the others are being copied.
+fn only_leaves_out(mirror: &Mirror) -> bool {
+    let record = &mirror.record;
+    record.observed.link_fault.is_none()
+        && own_failure(record).is_none()
+        && (mirror.error.iter()).any(|text| text.contains(" is left out: "))
 }
 
 /// A mirror that is being waited for.
@@ -151,6 +160,11 @@ impl Watch {
             (MirrorRole::Promoting, _) => None,
             (MirrorRole::Demoted(None), _) => Some(own_failure(record)?.message.clone()),
             (_, MirrorState::Demoting | MirrorState::ReadyToPromote) => error.clone(),
+            (_, MirrorState::Incomplete | MirrorState::Mirroring | MirrorState::FullCopy)
+                if only_leaves_out(&self.mirror) =>
+            {
+                None
+            }
             _ => error.as_ref().or(advice.as_ref()).cloned(),
         }
     }
@@ -215,8 +229,10 @@ impl AdminClient {
                 return Ok(watch.mirror);
             }
             // The points of the other members are no progress for a member that is left out.
-            let is_left_out =
-                goal == MirrorGoal::MembersCopied && !watch.mirror.left_out_disks.is_empty();
+            let left_out = &watch.mirror.left_out_disks;
+            let is_left_out = goal == MirrorGoal::MembersCopied
+                && !left_out.is_empty()
+                && (watch.mirror.uncopied_disks.iter()).all(|it| left_out.contains(it));
             if let Some(cause) = &watch.mirror.error
                 && is_left_out
                 && waited >= FAULT_TIMEOUT

@@ -249,3 +249,35 @@ async fn a_comparison_resumes_at_its_cursor_and_keeps_every_difference() {
         assert_eq!(asked.lock().unwrap()[2], AdminRequest::Mirrors(last.into()));
     }
 }
+
+/// A primary with a new point, whose peer has left out `a`.
+fn leaving_out() -> MirrorReport {
+    let mut taken = report(Primary, Secondary(None), 0);
+    taken.record.points.push(point(2));
+    peer_of(&mut taken).error = Some("a is left out: no room".into());
+    taken
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_left_out_disk_does_not_cut_a_sync_short() {
+    let (taken, mut copied) = (leaving_out(), leaving_out());
+    peer_of(&mut copied).points = vec![PointId(2)];
+    // A minute passes.
+    let mut replies = Vec::from_iter((0..240).map(|_| listed(&taken)));
+    replies.push(listed(&copied));
+    let (client, _) = cluster(vec![(NEW, replies)]).await;
+    let waiting = client.await_mirror(Mirror::from(&taken), MirrorGoal::Copied, |_| {});
+    assert_eq!(waiting.await.unwrap().point.unwrap(), "point-2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_addition_waits_for_its_own_refusal() {
+    let mut added = leaving_out();
+    // Marks the members as changed since the last point.
+    added.record.add_members([]);
+    let mut refused = added.clone();
+    peer_of(&mut refused).error = Some("a is left out: no room; b is left out: taken".into());
+    let (client, _) = cluster(vec![(NEW, vec![listed(&added), listed(&refused)])]).await;
+    let waiting = client.await_mirror(Mirror::from(&added), MirrorGoal::MembersAccepted, |_| {});
+    assert!(waiting.await.unwrap().error.unwrap().ends_with("taken"));
+}

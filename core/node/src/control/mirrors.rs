@@ -72,6 +72,9 @@ pub(crate) trait MirrorControl: Send + Sync {
         positions: Vec<usize>,
     ) -> Pending<'a, Vec<(VirtualDiskId, MemberIdentity)>>;
 
+    /// Deletes a new standby that could not join its mirror. Idempotent.
+    fn delete_unused_standby(&self, disk: VirtualDiskId) -> Pending<'_, ()>;
+
     /// Takes the point `id` at the primary.
     fn take_new_point<'a>(&'a self, mirror: &'a MirrorRecord, id: PointId) -> Pending<'a, ()>;
 

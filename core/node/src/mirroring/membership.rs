@@ -7,11 +7,13 @@
 use futures_util::FutureExt as _;
 use hedgerow_env::{VirtualDiskId, WallTime, event};
 use hedgerow_mirror::{
-    NO_ROOM, also_leaving_out, first_copy_to_give_up, is_failure_lasting, member_difference,
+    NO_ROOM, ROOM_CHECK_EVERY_MS, also_leaving_out, first_copy_to_give_up, is_failure_lasting,
+    may_lack_room, member_difference,
 };
 use hedgerow_protocol::{
-    GROUP_DISKS_MAX, LEVEL_SAFE_DEFAULTS, LeftOut, LeftOutMember, MemberIdentity, MemberShape,
-    MirrorRecord, MirrorRound, MirrorStep, PointId, PointMember, RefusalKind,
+    GROUP_DISKS_MAX, LEVEL_SAFE_DEFAULTS, LeftOut, LeftOutMember, MIRRORED_DISKS_MAX,
+    MemberIdentity, MemberShape, MirrorRecord, MirrorRound, MirrorStep, PointId, PointMember,
+    RefusalKind,
 };
 
 use super::driver::printable;
@@ -19,9 +21,6 @@ use super::link::Link;
 use super::replies::{failed, malformed_reply};
 use super::room::would_fit;
 use crate::control::AdminError;
-
-/// Between the checks whether a member that lacked room would fit. Each lists all of its data.
-const ROOM_CHECK_EVERY_MS: u64 = 30_000;
 
 /// How far [`follow`] has come.
 pub(super) enum Following {
@@ -141,7 +140,7 @@ async fn still_oversized(
             point,
             member: identity.number,
         };
-        let lacked_room = (listed.get(identity)).is_some_and(|it| it.cause.contains(NO_ROOM));
+        let lacked_room = listed.get(identity).is_some_and(may_lack_room);
         if lacked_room && !matches!(would_fit(link, mirror, source, &shapes[at]).await, Ok(true)) {
             oversized.push(at);
         }
@@ -178,7 +177,21 @@ async fn add(
     };
     let (mut created, mut refused) = (Vec::new(), Vec::new());
     let together = if can_leave_out(link) { 1 } else { shapes.len() };
+    let mirrors = match can_leave_out(link) && !positions.is_empty() {
+        true => control.mirrors().await?,
+        false => Vec::new(),
+    };
+    let mirrored: usize = mirrors.iter().map(|it| it.members.len()).sum();
     for batch in positions.chunks(together.max(1)) {
+        // Otherwise each attempt would create a standby, only to delete it.
+        if mirrored + created.len() >= MIRRORED_DISKS_MAX {
+            let text = format!("a cluster mirrors at most {MIRRORED_DISKS_MAX} disks");
+            refused.push((
+                batch[0],
+                AdminError::Refused(RefusalKind::QUOTA_EXCEEDED, text),
+            ));
+            continue;
+        }
         match control.create_standbys(mirror, shapes, batch.into()).await {
             Ok(standbys) => created.extend(standbys),
             Err(error) if may_leave_out(batch[0], &error) => refused.push((batch[0], error)),
@@ -192,12 +205,16 @@ async fn add(
         }
         return Ok(Some(refused));
     }
-    match control.mirror_step(mirror, addition(mirror, created)).await {
+    let step = addition(mirror, created.clone());
+    match control.mirror_step(mirror, step).await {
         Ok(()) => Ok(None),
-        // The cluster mirrors as many disks as it can.
+        // Another mirror has meanwhile taken the last places.
         Err(AdminError::Refused(kind @ RefusalKind::QUOTA_EXCEEDED, text))
             if can_leave_out(link) && !mirror.members.is_empty() =>
         {
+            for (disk, _) in created {
+                control.delete_unused_standby(disk).await?;
+            }
             let refusal = |at: &usize| (*at, AdminError::Refused(kind, text.clone()));
             Ok(Some(positions.iter().map(refusal).collect()))
         }

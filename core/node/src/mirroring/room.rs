@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::join_all;
 use hedgerow_env::StoreId;
-use hedgerow_mirror::{PoolGauge, RoundBalance, limits_rounds};
+use hedgerow_mirror::{PoolGauge, RoundBalance, limits_rounds, room_for_copies};
 use hedgerow_protocol::{
     MemberShape, MirrorPull, MirrorPulled, MirrorRecord, NodeRecord, NodeReply, NodeRequest,
     PointId, PointMember, PoolReport, Residence, Roles,
@@ -94,8 +94,8 @@ impl MirrorDriver {
         Ok(RoomReservation { room, bytes })
     }
 
-    /// What rounds may still write to all data pools together.
-    async fn spare_bytes(&self) -> u64 {
+    /// What rounds may still write to the data pools of each node.
+    async fn spare_by_node(&self) -> Vec<u64> {
         let (view, mut asked) = (self.groups.directory().view(), Vec::new());
         for node in &view.topology.nodes {
             if node.roles.contains(Roles::HBLOCK) {
@@ -104,13 +104,14 @@ impl MirrorDriver {
                 }
             }
         }
-        let mut spare_bytes = 0;
-        for (_, report) in join_all(asked).await {
+        let mut spare = BTreeMap::new();
+        for (store, report) in join_all(asked).await {
             let mut gauge = PoolGauge::default();
             gauge.measured(self.env.now(), report.as_ref(), 0);
-            spare_bytes += gauge.spare_bytes();
+            let node = view.topology.node_of(store).map(|it| &it.name);
+            *spare.entry(node).or_insert(0) += gauge.spare_bytes();
         }
-        spare_bytes
+        spare.into_values().collect()
     }
 
     async fn report_of_pool(
@@ -148,7 +149,7 @@ pub(super) async fn balance_of(
             continue;
         }
         let base = base.map(|it| it.id);
-        add_changes(link, (source, base), shape, &mut balance).await?;
+        add_changes(link, (source, base), shape, &mut balance, u64::MAX).await?;
     }
     Ok(balance)
 }
@@ -167,18 +168,21 @@ pub(super) async fn would_fit(
     let standby = link.driver.control.disk_source(&standby.name).await?;
     let copies = u64::from(standby.disk.policy.replication_factor).max(1);
     let mut balance = RoundBalance::default();
-    add_changes(link, (source, None), shape, &mut balance).await?;
-    Ok(balance.fits_in(link.driver.spare_bytes().await / copies))
+    let room_bytes = room_for_copies(link.driver.spare_by_node().await, copies);
+    add_changes(link, (source, None), shape, &mut balance, room_bytes).await?;
+    Ok(balance.fits_in(room_bytes))
 }
 
+/// Stops once `balance` writes more than `limit_bytes`.
 async fn add_changes(
     link: &Link,
     (source, base): (PointMember, Option<PointId>),
     shape: &MemberShape,
     balance: &mut RoundBalance,
+    limit_bytes: u64,
 ) -> Result<(), AdminError> {
     let mut offset = first_data_byte(shape.kind, shape.container_bytes);
-    while offset < shape.size_bytes {
+    while offset < shape.size_bytes && balance.fits_in(limit_bytes) {
         let request = MirrorPull::Changes(source, base, offset);
         let MirrorPulled::Changes(ranges, next) = link.pull(request, 0).await?.0 else {
             return Err(malformed_reply());

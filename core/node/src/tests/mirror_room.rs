@@ -5,7 +5,8 @@ use std::ops::Range;
 use hedgerow_admin::Pool;
 use hedgerow_ports::OperationTag;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, MirrorAction, MirrorId, MirrorRecord, MirrorRequest,
+    AdminReply, AdminRequest, LEVEL_SAFE_DEFAULTS, MirrorAction, MirrorId, MirrorRecord,
+    MirrorRequest, protocol_version_of,
 };
 use serde_json::{from_value, json};
 
@@ -20,7 +21,10 @@ const OVERSIZED_MIB: u64 = 32;
 
 /// `ams` has the disks `db` and `log`. `fra` has a small pool, and the disk `own`.
 async fn paired() -> (Cluster, Machine, Machine) {
-    let mut world = Cluster::large();
+    paired_in(Cluster::large()).await
+}
+
+async fn paired_in(mut world: Cluster) -> (Cluster, Machine, Machine) {
     world.has_portals = true;
     let ams = start(&mut world, 1, 1).await;
     (world.has_portals, world.large_pool_bytes) = (false, 104 * MIB);
@@ -43,10 +47,14 @@ async fn paired() -> (Cluster, Machine, Machine) {
 }
 
 async fn create_mirror(ams: &Machine) {
+    create_mirror_of(ams, &["db", "log"]).await;
+}
+
+async fn create_mirror_of(ams: &Machine, disks: &[&str]) {
     let create = MirrorRequest::Create {
         id: MirrorId(1),
         name: "db".into(),
-        disks: vec!["db".into(), "log".into()],
+        disks: disks.iter().map(ToString::to_string).collect(),
         peer: "fra".into(),
         every_ms: 3_600_000,
     };
@@ -179,16 +187,17 @@ async fn a_round_that_frees_space_goes_on_above_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn a_first_copy_that_does_not_fit_is_removed_from_all_members() {
-    let (world, ams, fra) = paired().await;
+    // At this level no member is left out.
+    let mut world = Cluster::large();
+    world.versions.newest = protocol_version_of(LEVEL_SAFE_DEFAULTS - 1);
+    let (_world, ams, fra) = paired_in(world).await;
     write(&ams, "log", 0..OVERSIZED_MIB, 1).await;
     create_mirror(&ams).await;
-    mirror(&fra, |it| !it.points.is_empty()).await;
+    mirror(&fra, lacks_room).await;
 
     discard(&ams, "log", 0..OVERSIZED_MIB).await;
     write(&ams, "db", 0..12, 2).await;
     change(&ams, MirrorAction::Sync).await;
-    world.env.sleep(2 * A_WHILE).await;
-    mirror(&fra, MirrorRecord::is_complete).await;
     check_caught_up(&ams, &fra).await;
 }
 
@@ -212,4 +221,21 @@ async fn a_first_copy_that_does_not_fit_is_left_out_and_tried_again() {
     world.env.sleep(2 * A_WHILE).await;
     mirror(&fra, MirrorRecord::is_complete).await;
     check_caught_up(&ams, &fra).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_members_after_an_oversized_one_are_not_left_out() {
+    let (world, ams, fra) = paired().await;
+    let spec = json!({"name": "web", "size_bytes": 2 * MIB, "replication_factor": 1});
+    let (admin, spec) = (ams.admin(), from_value(spec).unwrap());
+    admin.provision_disk(spec, None).await.unwrap();
+    for (name, mebibytes) in [("db", OVERSIZED_MIB), ("log", 2), ("web", 2)] {
+        write(&ams, name, 0..mebibytes, 1).await;
+    }
+    create_mirror_of(&ams, &["db", "log", "web"]).await;
+    mirror(&fra, |it| !it.left_out_names().is_empty()).await;
+    world.env.sleep(A_WHILE).await;
+    assert_eq!(mirror(&fra, |_| true).await.left_out_names(), ["db"]);
+    let copied = mirror(&fra, |it| !it.points.is_empty()).await;
+    assert_eq!(copied.left_out_names(), ["db"]);
 }

@@ -7,8 +7,8 @@ use hedgerow_namespace::grants::AccessRows;
 use hedgerow_protocol::{
     DamagedBytes, DiskRecord, MemberIdentity, MemberShape, MirrorCommand, MirrorId, MirrorMember,
     MirrorPull, MirrorPulled, MirrorRecord, MirrorRound, MirrorStep, MirrorSummary, NodeRecord,
-    NodeReply, NodeRequest, PeerRecord, PointId, ReadSource, RowAnswer, RowPage, RowRead,
-    SnapshotRef, SnapshotReply,
+    NodeReply, NodeRequest, PeerRecord, PointId, ReadSource, RootCommand, RowAnswer, RowPage,
+    RowRead, SnapshotRef, SnapshotReply,
 };
 use hedgerow_proxy::{SnapshotReadError, SnapshotReader};
 
@@ -80,6 +80,11 @@ impl MirrorControl for Mirrors {
         positions: Vec<usize>,
     ) -> Pending<'a, Vec<(VirtualDiskId, MemberIdentity)>> {
         Box::pin(self.create_standbys(mirror, shapes, positions))
+    }
+
+    fn delete_unused_standby(&self, disk: VirtualDiskId) -> Pending<'_, ()> {
+        let command = RootCommand::DeleteDisk { disk };
+        Box::pin(async move { self.cluster.command(command).await.map(drop) })
     }
 
     fn take_new_point<'a>(&'a self, mirror: &'a MirrorRecord, id: PointId) -> Pending<'a, ()> {
