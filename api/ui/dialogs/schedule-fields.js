@@ -51,7 +51,7 @@ export function checkSchedule(schedule) {
 export function ScheduleFields({ form: { values, bind } }) {
   const schedule = scheduleOf(values);
   const hint = schedule
-    ? `${scheduleSummary(schedule)}. They are lost with the cluster: schedule backups as well.`
+    ? `${scheduleSummary({ schedule })}. They are lost with the cluster: schedule backups as well.`
     : "No snapshots are taken on a schedule.";
   return html`<${Segments} label="Local snapshots" options=${CHOICES} hint=${hint}
       ...${bind("backup")} />
