@@ -16,18 +16,21 @@ export async function openBrowser(...origins) {
   const viewport = { width: 1280, height: 800 };
   const context = await browser.newContext({ viewport, ignoreHTTPSErrors: true });
   context.setDefaultTimeout(TIMEOUT_MS);
-  const page = await context.newPage();
   /** @type {string[]} */
   const problems = [];
-  page.on("console", (message) => {
-    if (message.type() === "error") problems.push(`${message.text()} (${message.location().url})`);
-  });
-  page.on("pageerror", (error) => problems.push(String(error.stack)));
-  page.on("request", (request) => {
-    const url = request.url();
-    if (!origins.includes(new URL(url).origin)) problems.push(`request to ${url}`);
-  });
-  return { browser, page, problems };
+  const openTab = async () => {
+    const page = await context.newPage();
+    page.on("console", (message) => {
+      if (message.type() === "error") problems.push(`${message.text()} (${message.location().url})`);
+    });
+    page.on("pageerror", (error) => problems.push(String(error.stack)));
+    page.on("request", (request) => {
+      const url = request.url();
+      if (!origins.includes(new URL(url).origin)) problems.push(`request to ${url}`);
+    });
+    return page;
+  };
+  return { browser, page: await openTab(), problems, openTab };
 }
 
 /**

@@ -34,18 +34,23 @@ function startSite(name, number) {
 }
 
 const [ams, fra] = [startSite("ams", 1), startSite("fra", 2)];
-const { browser, page, problems } = await openBrowser(ams.origin, fra.origin);
-const dialog = page.getByRole("dialog");
+const { browser, page: firstTab, problems, openTab } = await openBrowser(ams.origin, fra.origin);
+// Each site keeps its tab, since a browser caches nothing from a server that it does not trust.
+[ams.tab, fra.tab] = [firstTab, await openTab()];
+/** Those of the site that was visited last. */
+let page, dialog;
 const click = (name, within = page) => within.getByRole("button", { name, exact: true }).click();
 const fact = (label) => page.locator(`dt:text-is("${label}") + dd`).innerText();
-await page.setViewportSize({ width: 360, height: 740 });
 after(async () => {
   await browser.close();
   [ams, fra].forEach(({ node }) => node.kill("SIGKILL"));
 });
 
 async function visit(site, route, heading) {
-  await page.goto("about:blank");
+  [page, dialog] = [site.tab, site.tab.getByRole("dialog")];
+  // Leaving a page drops its data.
+  await page.goto(`${site.origin}/#/classes`);
+  await loaded(page, "Classes");
   await page.goto(`${site.origin}/#/${route}`);
   await loaded(page, heading);
   assert.equal(await overflow(page), 0, route);
@@ -89,8 +94,9 @@ test("two clusters are paired, and an edit changes one setting only", async () =
   for (const site of [ams, fra]) {
     site.run("status --wait");
     const [token] = /hrt_\S+/.exec(site.run("token create browser --role admin"));
-    await page.goto(`${site.origin}/#token=${token}`);
-    await loaded(page, "Dashboard");
+    await site.tab.setViewportSize({ width: 360, height: 740 });
+    await site.tab.goto(`${site.origin}/#token=${token}`);
+    await loaded(site.tab, "Dashboard");
   }
   await visit(ams, "mirrors", "Mirrors");
   await click("Add mirror");
@@ -99,6 +105,7 @@ test("two clusters are paired, and an edit changes one setting only", async () =
   await dialog.getByLabel("Name").fill("fra");
   await click("Create token", dialog);
   const [token] = /hrp1_\S+/.exec(await dialog.getByText(/hrp1_/).innerText());
+  await click("Done", dialog);
 
   await visit(fra, "mirrors", "Mirrors");
   await click("Add peer");
@@ -131,6 +138,7 @@ test("a disk whose name is taken at the peer is left out, until that name is fre
     assert.match(await fact("Left out"), /^log/);
     await click(action);
     await dialog.getByText("has no copy of log").waitFor();
+    await click("Cancel", dialog);
   }
   fra.run("disk rename log own");
   await show(ams, copying("db", "log"));
@@ -188,7 +196,7 @@ test("a planned failover, and a forced failback with its resync", async () => {
 test("a peer's error is shown as text, and a point's age is rounded up", async () => {
   const error = "at ams: <b>bold</b>";
   const json = { ...fra.ask("mirror show db").mirror, error, lag_seconds: 121 };
-  await page.route(`${fra.origin}/api/v1/mirrors/db`, (route) => route.fulfill({ json }));
+  await fra.tab.route(`${fra.origin}/api/v1/mirrors/db`, (route) => route.fulfill({ json }));
   await show(fra);
   await page.getByText(error).waitFor();
   await click("Promote");
