@@ -21,7 +21,8 @@ export async function openBrowser(...origins) {
   const openTab = async () => {
     const page = await context.newPage();
     page.on("console", (message) => {
-      if (message.type() === "error") problems.push(`${message.text()} (${message.location().url})`);
+      if (message.type() !== "error") return;
+      problems.push(`${message.text()} (${message.location().url})`);
     });
     page.on("pageerror", (error) => problems.push(String(error.stack)));
     page.on("request", (request) => {
