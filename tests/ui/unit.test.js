@@ -350,3 +350,13 @@ test("a field shows an amount as it was typed", () => {
   }
   assert.equal(valueOf({ amount: "1.1", unit: "hours", units: TIME_UNITS }), 3960);
 });
+
+test("a mirror's advice names the page's controls in place of their commands", () => {
+  const advice =
+    "run `hedgerow mirror demote db` and `hedgerow mirror resync db --full` here; " +
+    "if ams is lost, run `hedgerow mirror promote db --force` here";
+  const expected =
+    "choose “Demote” and “Resync” with “Copy everything” here; " +
+    "if ams is lost, choose “Promote” with “Force” here";
+  assert.equal(plainWords(advice), expected);
+});

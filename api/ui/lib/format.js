@@ -144,14 +144,29 @@ export function sentence(message) {
   return OPENER.test(text) ? capitalise(text) : text;
 }
 
+const MIRROR_COMMAND =
+  /(run )?`hedgerow mirror (promote|demote|resync|delete|sync|drill)(?: \w[^ `]*)?(?: --(.+?))?`/g;
+/** @type {Record<string, string>} The controls that differ from their commands and flags. */
+const CONTROLS = { sync: "“Sync now”", full: "“Copy everything”", "with-disks": "its disks" };
+
+/**
+ * Names the buttons of a mirror's page in place of their commands.
+ * @param {string} text
+ */
+function withMirrorControls(text) {
+  const control = (/** @type {string} */ word) => CONTROLS[word] ?? `“${capitalise(word)}”`;
+  return text.replace(MIRROR_COMMAND, (_, run, verb, flag) =>
+    [run && "choose", control(verb), flag && `with ${control(flag)}`].filter(Boolean).join(" "),
+  );
+}
+
 /**
  * A message of the server, without other interfaces' hints and the metadata groups' internal names.
  * @param {string} text
  */
 export function plainWords(text) {
   const group = /(outcome unknown in )?the root metadata group( is unavailable)?/g;
-  return text
-    .replace(HINT, "")
+  return withMirrorControls(text.replace(HINT, ""))
     .replace(group, (found, isUnknown, isUnavailable) =>
       isUnknown || isUnavailable ? "no answer from the cluster's metadata nodes" : found,
     )
