@@ -379,7 +379,7 @@ step("a tenant sees only its own disks, and is signed out once its token is revo
   assert.equal(await page.getByRole("link", { name: "Backups" }).count(), 0);
   await visit("", "Dashboard");
   await visit("disks/acme-1", "acme-1");
-  await visit("audit?action=create", "Audit log");
+  await visit("audit?action=disk", "Audit log");
   assert.match(await page.locator("tbody").innerText(), /^disk.create acme-1\n(?!.*create)/s);
   assert.deepEqual(problems, []);
   await api("DELETE", "/tokens/acme");
