@@ -232,9 +232,10 @@ async fn a_tenant_reads_only_its_own_entries_and_they_name_no_foreign_disk() {
     acme.resize_disk(&foreign, 32 << 20).await.unwrap_err();
 
     let entries = audited(&acme).await;
-    assert_eq!(entries.len(), 2, "{entries:?}");
-    assert_eq!(entries[0], "token:acme disk.create own done");
-    assert!(!entries[1].contains("hidden"), "{entries:?}");
+    assert_eq!(entries.len(), 3, "{entries:?}");
+    assert_eq!(entries[0], "local token.create acme done");
+    assert_eq!(entries[1], "token:acme disk.create own done");
+    assert!(!entries[2].contains("hidden"), "{entries:?}");
 }
 
 #[tokio::test(start_paused = true)]

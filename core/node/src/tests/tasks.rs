@@ -150,6 +150,7 @@ async fn a_shrink_is_one_task_and_one_audit_entry_and_only_its_tenant_sees_it() 
         acme.resize_disk(&disk, 8 << 20).await.unwrap();
     }
     let expected = [
+        "local token.create acme done",
         "token:acme disk.create a done",
         "token:acme disk.resize a done",
     ];

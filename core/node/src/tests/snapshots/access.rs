@@ -64,7 +64,8 @@ async fn a_viewer_only_looks_and_a_tenant_reaches_only_its_own() {
         "disk.clone own done",
     ];
     let expected = expected.map(|entry| format!("token:acme {entry}"));
-    assert_eq!(audited(&acme).await, expected);
+    // The first entry is the creation of its token.
+    assert_eq!(audited(&acme).await[1..], expected);
     let gift = json!({"name": "gift", "snapshot": "s", "tenant": "other", "keep_access": true});
     let refused = clone(&acme, "a", gift.clone()).await;
     assert_eq!(code(refused), ErrorCode::Forbidden);
