@@ -70,7 +70,3 @@ pub use superblock::{
     JournalGeometry, PeerKnowledge, Superblock, SuperblockContent, SuperblockError,
 };
 pub use verified::{PAGE_BYTES, Reserve, VerifiedConfig, VerifiedError, VerifiedFile};
-
-/// The former name of [`Incarnation`].
-#[deprecated(note = "renamed to `Incarnation`")]
-pub type Life = Incarnation;

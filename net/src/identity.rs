@@ -90,14 +90,8 @@ pub struct Identity {
 impl Identity {
     /// One store for each pool that a node can have. Bounds the size of a hello.
     pub const STORES_MAX: usize = 64;
-    /// The former name of `STORES_MAX`.
-    #[deprecated(note = "renamed to `STORES_MAX`")]
-    pub const MAXIMUM_STORES: usize = Self::STORES_MAX;
     /// A host name has at most 253 bytes, a port five digits.
     pub const ADDRESS_BYTES_MAX: usize = 300;
-    /// The former name of `ADDRESS_BYTES_MAX`.
-    #[deprecated(note = "renamed to `ADDRESS_BYTES_MAX`")]
-    pub const MAXIMUM_ADDRESS_BYTES: usize = Self::ADDRESS_BYTES_MAX;
 
     /// Refuses what does not fit a handshake.
     ///

@@ -213,9 +213,6 @@ pub struct Refusal {
 impl Refusal {
     /// Enough for a sentence with its numbers.
     pub const TEXT_BYTES_MAX: usize = 1024;
-    /// The former name of `TEXT_BYTES_MAX`.
-    #[deprecated(note = "renamed to `TEXT_BYTES_MAX`")]
-    pub const MAXIMUM_TEXT_BYTES: usize = Self::TEXT_BYTES_MAX;
 
     /// A refusal.
     #[must_use]

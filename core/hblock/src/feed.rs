@@ -56,9 +56,6 @@ impl Default for FeedConfig {
 
 /// Most blobs listed at a time; about 3 MiB of names.
 pub const LISTED_MAX: usize = 16 << 10;
-/// The former name of `LISTED_MAX`.
-#[deprecated(note = "renamed to `LISTED_MAX`")]
-pub const MAXIMUM_LISTED: usize = LISTED_MAX;
 
 /// Most changes in one pull, usually.
 pub const PULL_LIMIT: u32 = 1024;

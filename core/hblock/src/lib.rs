@@ -77,24 +77,3 @@ pub use ranges::{RANGES_MAX, SequenceRanges};
 pub use repair_queue::{QUEUED_REPAIRS_MAX, RepairCounters, RepairQueue};
 pub use verify::{BlobFault, UNITS_MAX, verify_blob, verify_units};
 pub use write::{Acknowledgements, TARGETS_MAX, TargetOutcome, Verdict};
-
-#[expect(deprecated, reason = "former names stay exported")]
-pub use feed::MAXIMUM_LISTED;
-#[expect(deprecated, reason = "former names stay exported")]
-pub use member::{MAXIMUM_COLLECTED_WRITERS, MAXIMUM_CONTAINERS, MAXIMUM_PENDING};
-#[expect(deprecated, reason = "former names stay exported")]
-pub use ranges::MAXIMUM_RANGES;
-#[expect(deprecated, reason = "former names stay exported")]
-pub use repair_queue::MAXIMUM_WOUNDS;
-#[expect(deprecated, reason = "former names stay exported")]
-pub use verify::MAXIMUM_UNITS;
-#[expect(deprecated, reason = "former names stay exported")]
-pub use write::MAXIMUM_TARGETS;
-
-/// The former name of [`RepairQueue`].
-#[deprecated(note = "renamed to `RepairQueue`")]
-pub type Wounds = RepairQueue;
-
-/// The former name of [`RepairCounters`].
-#[deprecated(note = "renamed to `RepairCounters`")]
-pub type WoundCounters = RepairCounters;

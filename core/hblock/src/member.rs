@@ -27,21 +27,12 @@ use crate::durability_audit::Fence;
 
 /// Most containers of one store: at 1 GiB each this is a PiB. A request for one more is refused.
 pub const CONTAINERS_MAX: usize = 1 << 20;
-/// The former name of `CONTAINERS_MAX`.
-#[deprecated(note = "renamed to `CONTAINERS_MAX`")]
-pub const MAXIMUM_CONTAINERS: usize = CONTAINERS_MAX;
 
 /// Most writers whose collected names one container remembers; the lowest id is the oldest.
 pub const COLLECTED_WRITERS_MAX: usize = 16;
-/// The former name of `COLLECTED_WRITERS_MAX`.
-#[deprecated(note = "renamed to `COLLECTED_WRITERS_MAX`")]
-pub const MAXIMUM_COLLECTED_WRITERS: usize = COLLECTED_WRITERS_MAX;
 
 /// Most appends of one store at a time.
 pub const PENDING_MAX: usize = 4096;
-/// The former name of `PENDING_MAX`.
-#[deprecated(note = "renamed to `PENDING_MAX`")]
-pub const MAXIMUM_PENDING: usize = PENDING_MAX;
 
 /// In place of the identity digest of a trimmed copy, whose header is no longer its writer's. The blob is
 /// committed, so whoever sends its name repeats a write.

@@ -13,9 +13,6 @@ use serde::{Deserialize, Serialize};
 /// seconds, and a few hundred ranges cover what is collected in that time; the record stays small
 /// enough to be written with each batch.
 pub const RANGES_MAX: usize = 128;
-/// The former name of `RANGES_MAX`.
-#[deprecated(note = "renamed to `RANGES_MAX`")]
-pub const MAXIMUM_RANGES: usize = RANGES_MAX;
 
 /// A bounded set of sequences.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -14,9 +14,6 @@ use hedgerow_protocol::CorruptBlob;
 /// Most damaged copies known at a time. A store with more has lost a disk's worth, which is a
 /// matter of replacing it.
 pub const QUEUED_REPAIRS_MAX: usize = 16 << 10;
-/// The former name of `QUEUED_REPAIRS_MAX`.
-#[deprecated(note = "renamed to `QUEUED_REPAIRS_MAX`")]
-pub const MAXIMUM_WOUNDS: usize = QUEUED_REPAIRS_MAX;
 
 /// First pause after a repair that found no sound copy; doubles with each further one.
 const RETRY_FIRST: Duration = Duration::from_millis(500);

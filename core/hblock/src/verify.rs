@@ -14,9 +14,6 @@ use hedgerow_protocol::{
 /// Most units of a blob. Their records, about 24 bytes each, must fit the header that a store keeps
 /// with the blob (48 KiB); a proxy cuts units of 64 KiB and needs 16.
 pub const UNITS_MAX: usize = 1024;
-/// The former name of `UNITS_MAX`.
-#[deprecated(note = "renamed to `UNITS_MAX`")]
-pub const MAXIMUM_UNITS: usize = UNITS_MAX;
 
 /// A seal adds its nonce and tag to a unit or a grain; no other growth is possible.
 const SEAL_BYTES: u32 = 64;

@@ -14,9 +14,6 @@ use hedgerow_protocol::{HBlockRefusal, Quorum};
 
 /// Most targets of a write: replication factor 6, and as many that fill in their place.
 pub const TARGETS_MAX: usize = 12;
-/// The former name of `TARGETS_MAX`.
-#[deprecated(note = "renamed to `TARGETS_MAX`")]
-pub const MAXIMUM_TARGETS: usize = TARGETS_MAX;
 
 /// How an attempt at one target ended.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -66,14 +66,3 @@ pub use hedgerow_proxy::{ClientCacheConfig, OperationTag, VirtualDisk};
 pub use inspector::Inspector;
 pub use node::Node;
 pub use objects::events::WebhookSender;
-
-#[expect(deprecated, reason = "former names stay exported")]
-pub use config::MAXIMUM_POOLS;
-
-/// The former name of [`BackgroundKnobs`].
-#[deprecated(note = "renamed to `BackgroundKnobs`")]
-pub type Paces = BackgroundKnobs;
-
-/// The former name of [`RpcKnobs`].
-#[deprecated(note = "renamed to `RpcKnobs`")]
-pub type Traffic = RpcKnobs;

@@ -8,22 +8,13 @@ use crate::{Digest, PlacementMember};
 
 /// Largest logical length of a unit, in bytes.
 pub const UNIT_BYTES_MAX: u32 = 64 << 10;
-/// The former name of `UNIT_BYTES_MAX`.
-#[deprecated(note = "renamed to `UNIT_BYTES_MAX`")]
-pub const MAXIMUM_UNIT_BYTES: u32 = UNIT_BYTES_MAX;
 
 /// Largest payload of a blob without its seals, in bytes; a larger client write becomes several blobs.
 pub const BLOB_BYTES_MAX: u32 = 1 << 20;
-/// The former name of `BLOB_BYTES_MAX`.
-#[deprecated(note = "renamed to `BLOB_BYTES_MAX`")]
-pub const MAXIMUM_BLOB_BYTES: u32 = BLOB_BYTES_MAX;
 
 /// Most ranges of a blob that was put together from others: their records, some 40 bytes each, fit
 /// the header that a store keeps with the blob.
 pub const MOVED_MAX: usize = 256;
-/// The former name of `MOVED_MAX`.
-#[deprecated(note = "renamed to `MOVED_MAX`")]
-pub const MAXIMUM_MOVED: usize = MOVED_MAX;
 
 /// The version of a client write: on one block a writer's higher sequence wins over its lower one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -13,9 +13,6 @@ pub const FEATURE_LEVEL: u16 = 25;
 /// No encoded value may be larger: what exceeds it is refused before memory is set aside.
 /// Bulk bytes travel beside the encoded head, so that heads stay small.
 pub const ENCODED_BYTES_MAX: usize = 16 << 20;
-/// The former name of `ENCODED_BYTES_MAX`.
-#[deprecated(note = "renamed to `ENCODED_BYTES_MAX`")]
-pub const MAXIMUM_ENCODED_BYTES: usize = ENCODED_BYTES_MAX;
 
 /// A value with an envelope of its own.
 pub trait Envelope: Serialize + DeserializeOwned {

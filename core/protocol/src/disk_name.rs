@@ -5,9 +5,6 @@
 
 /// Longest name of a disk, in bytes: what every access protocol can carry.
 pub const DISK_NAME_BYTES_MAX: usize = 128;
-/// The former name of `DISK_NAME_BYTES_MAX`.
-#[deprecated(note = "renamed to `DISK_NAME_BYTES_MAX`")]
-pub const MAXIMUM_DISK_NAME_BYTES: usize = DISK_NAME_BYTES_MAX;
 
 /// Whether a virtual disk can be called `name`.
 ///

@@ -10,9 +10,6 @@ use crate::{BlobHeader, Digest, GrainMask, UnitRecord, WriteTarget};
 
 /// Most names in one request.
 pub const NAMES_MAX: usize = 1024;
-/// The former name of `NAMES_MAX`.
-#[deprecated(note = "renamed to `NAMES_MAX`")]
-pub const MAXIMUM_NAMES: usize = NAMES_MAX;
 
 /// Most blobs in one [`HBlockRequest::FetchMany`]. Enough to spread the cost of a round trip and an
 /// fsync over small blobs; few enough that a hard disk reads them well within the time-out.

@@ -189,6 +189,3 @@ pub use trash::*;
 pub use unrepairable::UnrepairableBlobs;
 pub use watch::*;
 pub use work_periods::*;
-
-#[expect(deprecated, reason = "former names stay exported")]
-pub use codec::MAXIMUM_ENCODED_BYTES;

@@ -4,9 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// Largest replication factor.
 pub const REPLICATION_FACTOR_MAX: u8 = 6;
-/// The former name of `REPLICATION_FACTOR_MAX`.
-#[deprecated(note = "renamed to `REPLICATION_FACTOR_MAX`")]
-pub const MAXIMUM_REPLICATION_FACTOR: u8 = REPLICATION_FACTOR_MAX;
 
 /// Which domains the replicas of a container are spread over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

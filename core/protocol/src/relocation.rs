@@ -10,9 +10,6 @@ use crate::Digest;
 /// Most extents in one relocation: what a header can say of a blob that is put together from
 /// others ([`crate::MOVED_MAX`]).
 pub const MOVES_MAX: usize = crate::MOVED_MAX;
-/// The former name of `MOVES_MAX`.
-#[deprecated(note = "renamed to `MOVES_MAX`")]
-pub const MAXIMUM_MOVES: usize = MOVES_MAX;
 
 /// One range of a relocation: blocks that refer to a unit of an old blob, and where in the new blob
 /// the same bytes are.

@@ -16,14 +16,8 @@ use crate::{
 
 /// Most extents in one commit: 1 MiB in 512-byte pieces of distinct units never needs more.
 pub const EXTENTS_MAX: usize = 2048;
-/// The former name of `EXTENTS_MAX`.
-#[deprecated(note = "renamed to `EXTENTS_MAX`")]
-pub const MAXIMUM_EXTENTS: usize = EXTENTS_MAX;
 /// Most sequences above the low-water mark that a shard remembers for one writer and container.
 pub const MARKS_MAX: usize = 4096;
-/// The former name of `MARKS_MAX`.
-#[deprecated(note = "renamed to `MARKS_MAX`")]
-pub const MAXIMUM_MARKS: usize = MARKS_MAX;
 
 /// What a range of blocks refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -178,9 +178,6 @@ pub struct ShardTable {
 /// Most slots of a shard table: each shard costs every Pages node a share of a log, and each node
 /// holds the table.
 pub const SLOTS_MAX: usize = 1024;
-/// The former name of `SLOTS_MAX`.
-#[deprecated(note = "renamed to `SLOTS_MAX`")]
-pub const MAXIMUM_SLOTS: usize = SLOTS_MAX;
 
 /// What a container's shard is decided by: the table's slots are its low bits.
 #[must_use]

@@ -112,10 +112,3 @@ pub use volumes::{
     ExclusionReader, Listed, MeteredRequest, NOBODY, Traffic, VolumeCatalog, Volumes,
 };
 pub use write::Borrower;
-
-#[expect(deprecated, reason = "former names stay exported")]
-pub use timeouts::ROOM_LIMIT;
-
-/// The former name of [`WriteRequest`].
-#[deprecated(note = "renamed to `WriteRequest`")]
-pub type Change = WriteRequest;

@@ -35,7 +35,3 @@ pub(crate) const STORE_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Space that is being freed comes back within a few seconds (collection every second, compaction
 /// behind it).
 pub const NO_SPACE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The former name of `NO_SPACE_TIMEOUT`.
-#[deprecated(note = "renamed to `NO_SPACE_TIMEOUT`")]
-pub const ROOM_LIMIT: Duration = NO_SPACE_TIMEOUT;

@@ -31,9 +31,6 @@ const MARK_PAUSE: Duration = Duration::from_millis(100);
 /// went on waiting would lead Raft groups in which nothing is done, and keep others from taking over. Well within the
 /// 30 s that initiators wait for an answer.
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The former name of `SILENCE_TIMEOUT`.
-#[deprecated(note = "renamed to `SILENCE_TIMEOUT`")]
-pub const SILENCE_LIMIT: Duration = SILENCE_TIMEOUT;
 /// Between two looks at whether anything was answered. A process that was paused itself sees one of them.
 const LOOK: Duration = Duration::from_secs(2);
 /// So many in a row.

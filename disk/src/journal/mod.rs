@@ -42,9 +42,6 @@ pub use record::{
     Record, RecoveredRecord, Stopped, StreamTag,
 };
 
-#[expect(deprecated, reason = "former names stay exported")]
-pub use driver::SILENCE_LIMIT;
-
 use self::core::Core;
 use crate::codec::wide;
 use crate::read_around::Around;

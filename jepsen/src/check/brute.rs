@@ -9,9 +9,6 @@ use std::collections::BTreeSet;
 
 /// The most calls it takes: they are kept in one word.
 pub const CALLS_MAX: usize = 64;
-/// The former name of `CALLS_MAX`.
-#[deprecated(note = "renamed to `CALLS_MAX`")]
-pub const MOST_CALLS: usize = CALLS_MAX;
 
 /// Whether some order explains every answer; nothing if there are too many calls.
 pub fn is_linearizable<S: Spec>(spec: &S, calls: &[Call<S::Op>]) -> Option<bool> {

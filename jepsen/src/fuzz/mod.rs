@@ -207,7 +207,3 @@ fn smaller_proof<S: Witnessed>(
         .map(places)
         .find(|chosen| confirms(spec, calls, chosen))
 }
-
-/// The former name of [`Rng`].
-#[deprecated(note = "renamed to `Rng`")]
-pub type Dice = Rng;

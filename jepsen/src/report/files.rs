@@ -36,9 +36,6 @@ const LARGEST_JSON_BYTES: u64 = 64 << 20;
 const LOG_TAIL_BYTES: u64 = 8 << 20;
 /// Runs listed of a store: the newest.
 pub const RUNS_MAX: usize = 10_000;
-/// The former name of `RUNS_MAX`.
-#[deprecated(note = "renamed to `RUNS_MAX`")]
-pub const RUNS_MAXIMUM: usize = RUNS_MAX;
 
 /// Why there is no page.
 #[derive(Debug, Error)]

@@ -14,9 +14,6 @@ use std::collections::BTreeSet;
 
 /// Log lines of a page: the last ones of each node, together.
 pub const LOG_LINES_MAX: usize = 30_000;
-/// The former name of `LOG_LINES_MAX`.
-#[deprecated(note = "renamed to `LOG_LINES_MAX`")]
-pub const LOG_LINES_MAXIMUM: usize = LOG_LINES_MAX;
 /// Characters kept of a log line.
 const LONGEST_LINE: usize = 400;
 /// Fault spans of a page; more could not be told apart on a screen.

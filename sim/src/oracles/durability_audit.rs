@@ -126,7 +126,3 @@ impl Incarnations {
         Ok(())
     }
 }
-
-/// The former name of [`Incarnations`].
-#[deprecated(note = "renamed to `Incarnations`")]
-pub type Lives = Incarnations;

@@ -50,7 +50,3 @@ mod ticks;
 pub(crate) mod tiers;
 pub(crate) mod trees;
 pub(crate) mod voters;
-
-/// The former name of [`durability_audit`].
-#[deprecated(note = "renamed to `durability_audit`")]
-pub use durability_audit as promises;

@@ -2,7 +2,7 @@
 //!
 //! Where a mix rots bits, many rot, also the last ones that were written, of which nothing tells. Here single bits
 //! rot, each of something that a journal has written much behind and with what tells of it left whole: so the next
-//! start has to know of every loss, to the last vote ([`promises`](crate::oracles::promises)). Or many bits rot,
+//! start has to know of every loss, to the last vote ([`crate::oracles::durability_audit`]). Or many bits rot,
 //! and all of them in pages that metadata replicas have written back, so that some of it is read. Or blobs are gone
 //! of which nothing that is left in their place tells. And a founder that has lost its disk cannot reach the others:
 //! it may not found once more.

@@ -150,14 +150,3 @@ pub use tiers::{Journals, Tiers};
 pub use unstruck::UNSTRUCK;
 pub(crate) use unstruck::names_of as unstruck_names_of;
 pub use upgrades::Release;
-
-#[expect(deprecated, reason = "former names stay exported")]
-pub use operators::{HALVES_MAXIMUM, OTHER_DISKS_MAXIMUM};
-
-/// The former name of [`Op`].
-#[deprecated(note = "renamed to `Op`")]
-pub use Op as Deed;
-
-/// The former name of [`OperatorOp`].
-#[deprecated(note = "renamed to `OperatorOp`")]
-pub type OperatorDeed = OperatorOp;

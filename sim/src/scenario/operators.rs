@@ -21,14 +21,8 @@ use super::upgrades::Release;
 
 /// Disks besides the first, at most.
 pub const OTHER_DISKS_MAX: u32 = 8;
-/// The former name of `OTHER_DISKS_MAX`.
-#[deprecated(note = "renamed to `OTHER_DISKS_MAX`")]
-pub const OTHER_DISKS_MAXIMUM: u32 = OTHER_DISKS_MAX;
 /// Halves of containers of a disk, at most.
 pub const HALVES_MAX: u32 = 256;
-/// The former name of `HALVES_MAX`.
-#[deprecated(note = "renamed to `HALVES_MAX`")]
-pub const HALVES_MAXIMUM: u32 = HALVES_MAX;
 /// Drawn: disks besides the first.
 const OTHER_DISKS: u64 = 2;
 /// Drawn: further disks in some of the seeds that have the most.

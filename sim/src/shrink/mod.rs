@@ -26,7 +26,3 @@ pub use episodes::{Episode, episodes};
 pub use outcome::Outcome;
 pub use search::{Judgement, Search};
 pub use size::Size;
-
-/// The former name of [`OpKind`].
-#[deprecated(note = "renamed to `OpKind`")]
-pub type DeedKind = OpKind;

@@ -15,31 +15,16 @@ use super::TapeError;
 
 /// Nodes at most; the largest cluster that is simulated.
 pub const NODES_MAX: u16 = 128;
-/// The former name of `NODES_MAX`.
-#[deprecated(note = "renamed to `NODES_MAX`")]
-pub const NODES_MAXIMUM: u16 = NODES_MAX;
 /// Storage pools of a node at most.
 pub(crate) const POOLS_MAX: u16 = 4;
 /// Clients of a node at most; their tags have eight bits for it.
 pub const CLIENTS_MAX: u32 = ClientId::FIRST_INITIATOR - 1;
-/// The former name of `CLIENTS_MAX`.
-#[deprecated(note = "renamed to `CLIENTS_MAX`")]
-pub const CLIENTS_MAXIMUM: u32 = CLIENTS_MAX;
 /// Blocks in use at most: each is read at the end.
 pub const BLOCKS_MAX: u64 = 100_000;
-/// The former name of `BLOCKS_MAX`.
-#[deprecated(note = "renamed to `BLOCKS_MAX`")]
-pub const BLOCKS_MAXIMUM: u64 = BLOCKS_MAX;
 /// Operations at most.
 pub const OPERATIONS_MAX: usize = 1_000_000;
-/// The former name of `OPERATIONS_MAX`.
-#[deprecated(note = "renamed to `OPERATIONS_MAX`")]
-pub const OPERATIONS_MAXIMUM: usize = OPERATIONS_MAX;
 /// Bytes of an operation in one container: with its header a blob must fit half a segment of a simulated journal.
 pub const PIECE_BYTES_MAX: u64 = 192 << 10;
-/// The former name of `PIECE_BYTES_MAX`.
-#[deprecated(note = "renamed to `PIECE_BYTES_MAX`")]
-pub const PIECE_BYTES_MAXIMUM: u64 = PIECE_BYTES_MAX;
 /// Its blocks.
 const PIECE_BLOCKS_MAX: u64 = 8;
 /// Numbers of operations; their tags have forty bits for it.

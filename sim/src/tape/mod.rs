@@ -24,11 +24,6 @@ pub use format::TapeError;
 pub(crate) use listing::{action_words, strike_words};
 pub use listing::{describe, describe_struck};
 
-#[expect(deprecated, reason = "former names stay exported")]
-pub use check::{
-    BLOCKS_MAXIMUM, CLIENTS_MAXIMUM, NODES_MAXIMUM, OPERATIONS_MAXIMUM, PIECE_BYTES_MAXIMUM,
-};
-
 /// So many other seeds are tried where a tape no longer fails under its own. Of the twelve tapes of
 /// mutants that were kept when this was chosen, eleven fail under one of these, too, and nine
 /// under one of the first dozen.

@@ -32,9 +32,6 @@ pub(crate) use spans::Span;
 
 /// A page can be mailed and opens at once.
 pub const PAGE_BYTES_MAX: usize = 5_000_000;
-/// The former name of `PAGE_BYTES_MAX`.
-#[deprecated(note = "renamed to `PAGE_BYTES_MAX`")]
-pub const PAGE_MAXIMUM_BYTES: usize = PAGE_BYTES_MAX;
 /// Lines of the log that a page keeps at first.
 const LINES_MAX: usize = 100_000;
 /// Disk calls that a page keeps at first.

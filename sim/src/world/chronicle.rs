@@ -28,13 +28,6 @@ impl Chronicle {
     pub fn actions(&self) -> Vec<TimedFault> {
         self.lock().clone()
     }
-
-    /// The former name of [`Self::actions`].
-    #[deprecated(note = "renamed to `actions`")]
-    #[must_use]
-    pub fn deeds(&self) -> Vec<TimedFault> {
-        self.actions()
-    }
 }
 
 impl World {
@@ -56,12 +49,5 @@ impl World {
     #[must_use]
     pub fn action_count(&self) -> usize {
         self.0.config.chronicle.lock().len()
-    }
-
-    /// The former name of [`Self::action_count`].
-    #[deprecated(note = "renamed to `action_count`")]
-    #[must_use]
-    pub fn deeds(&self) -> usize {
-        self.action_count()
     }
 }

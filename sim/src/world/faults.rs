@@ -345,25 +345,12 @@ impl FaultAction {
         }
     }
 
-    /// The former name of [`Self::innermost`].
-    #[deprecated(note = "renamed to `innermost`")]
-    #[must_use]
-    pub fn deed(&self) -> &Self {
-        self.innermost()
-    }
-
     /// See [`FaultAction::deed`].
     pub fn innermost_mut(&mut self) -> &mut Self {
         match self {
             Self::Begin(_, begun) | Self::OnDisk(_, begun) => begun.innermost_mut(),
             other => other,
         }
-    }
-
-    /// The former name of [`Self::innermost_mut`].
-    #[deprecated(note = "renamed to `innermost_mut`")]
-    pub fn deed_mut(&mut self) -> &mut Self {
-        self.innermost_mut()
     }
 
     /// Whether it concerns what is between two machines, and so may name that of the initiators.

@@ -125,6 +125,10 @@ const RULES: &[Rule] = &[
         check: sources::assertions,
     },
     Rule {
+        holds: "a renamed Rust item leaves no deprecated alias",
+        check: sources::aliases,
+    },
+    Rule {
         holds: "every Rust file opens with its //! documentation",
         check: sources::opening,
     },

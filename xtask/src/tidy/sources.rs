@@ -148,6 +148,19 @@ pub(super) fn assertions(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
+pub(super) fn aliases(tree: &Tree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (path, text) in tree.texts(".rs") {
+        for (number, line) in code_only(text).lines().enumerate() {
+            if line.contains("#[deprecated") || line.contains("#![deprecated") {
+                let text = "deprecated: move the callers, and delete the item";
+                findings.push(Finding::new(path, number + 1, text));
+            }
+        }
+    }
+    findings
+}
+
 pub(super) fn opening(tree: &Tree) -> Vec<Finding> {
     let bare = tree
         .texts(".rs")
@@ -239,6 +252,27 @@ mod tests {
                  much",
                 "disk/src/weak.rs:3: debug_assertions: use assert, and check less where it costs \
                  too much",
+            ]
+        );
+    }
+
+    #[test]
+    fn no_item_is_deprecated_but_a_library_may_have_some() {
+        let files = [
+            (
+                "net/src/good.rs",
+                "//! No #[deprecated].\n#[expect(deprecated)]\nuse library::Old;\n",
+            ),
+            (
+                "net/src/old.rs",
+                "//! X.\n#![deprecated]\n#[deprecated(note = \"x\")]\npub type Old = New;\n",
+            ),
+        ];
+        assert_eq!(
+            found(aliases, &files),
+            [
+                "net/src/old.rs:2: deprecated: move the callers, and delete the item",
+                "net/src/old.rs:3: deprecated: move the callers, and delete the item",
             ]
         );
     }

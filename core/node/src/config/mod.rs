@@ -29,9 +29,6 @@ use crate::config::rpc_knobs::RpcKnobs;
 
 /// Most pools of a node.
 pub const POOLS_MAX: usize = 64;
-/// The former name of `POOLS_MAX`.
-#[deprecated(note = "renamed to `POOLS_MAX`")]
-pub const MAXIMUM_POOLS: usize = POOLS_MAX;
 
 /// A storage pool.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,9 +21,6 @@ use crate::{StateError, Update, View};
 
 /// Longest description, in bytes.
 pub const DESCRIPTION_BYTES_MAX: usize = 1024;
-/// The former name of `DESCRIPTION_BYTES_MAX`.
-#[deprecated(note = "renamed to `DESCRIPTION_BYTES_MAX`")]
-pub const MAXIMUM_DESCRIPTION_BYTES: usize = DESCRIPTION_BYTES_MAX;
 /// Containers lie between these sizes; blocks within one are numbered by 32 bits of 512 bytes.
 pub const CONTAINER_BYTES: std::ops::RangeInclusive<u64> = (1 << 20)..=(1 << 36);
 

@@ -54,8 +54,5 @@ pub use shares::has_shares;
 pub use snapshots::{flattens, scheduled_name};
 pub use trash::choose_purges;
 
-#[expect(deprecated, reason = "former names stay exported")]
-pub use disks::MAXIMUM_DESCRIPTION_BYTES;
-
 #[cfg(test)]
 mod tests;

@@ -28,15 +28,9 @@ use crate::{Pair, StateError, View};
 
 /// Most blocks in one look-up: 64 MiB. Its answer stays within one message, whatever is mapped.
 pub const LOOKUP_BLOCKS_MAX: u32 = 1 << 17;
-/// The former name of `LOOKUP_BLOCKS_MAX`.
-#[deprecated(note = "renamed to `LOOKUP_BLOCKS_MAX`")]
-pub const MAXIMUM_LOOKUP_BLOCKS: u32 = LOOKUP_BLOCKS_MAX;
 
 /// Most changes in one pull; a page that ends within one log index is completed beyond it.
 pub const PULL_CHANGES_MAX: u32 = 4096;
-/// The former name of `PULL_CHANGES_MAX`.
-#[deprecated(note = "renamed to `PULL_CHANGES_MAX`")]
-pub const MAXIMUM_PULL_CHANGES: u32 = PULL_CHANGES_MAX;
 
 /// A pull ends with the log index that brings it to so many trimmed blobs: each has its row read.
 const PULL_TRIMS: usize = 4096;

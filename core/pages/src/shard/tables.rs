@@ -150,7 +150,7 @@ pub(super) fn walk(
 }
 
 /// Whether W members that take new blobs lack nothing.
-pub(super) fn has_quorum_of_whole(placement: &PlacementRow) -> bool {
+fn has_quorum_of_whole(placement: &PlacementRow) -> bool {
     let members = placement.members.iter();
     let whole = members.filter(|member| member.is_writable() && member.missing == 0);
     whole.count() >= usize::from(placement.write_quorum)

@@ -1,19 +1,17 @@
 //! What the leader's driver has to propose: names to collect, and feeds to go on with. Pure
 //! functions over a view; the machine checks each proposal again.
 //!
-//! Invariants: one call looks at a bounded number of rows and says where the next goes on; a member
-//! is taken back only when it lacks less than its substitute, so that two cannot swap for ever.
+//! Invariant: one call looks at a bounded number of rows and says where the next goes on.
 
 use std::collections::BTreeMap;
 
-use hedgerow_env::{ContainerId, Knob, PlacementEpoch, Sequence, StoreId, WriterId};
-use hedgerow_protocol::{Layout, MemberState, NAMES_MAX, NameState, PlacementMember, ShardCommand};
+use hedgerow_env::{ContainerId, Knob, Sequence, WriterId};
+use hedgerow_protocol::{NAMES_MAX, NameState, ShardCommand};
 
 use super::blobs::state_without_blob;
 use super::keys;
 use super::moving::Own;
-use super::rows::{ContainerRow, MemberRow, PlacementRow};
-use super::tables::{self, has_quorum_of_whole, is_drained_to, standing_fence};
+use super::tables;
 use crate::fields::after_prefix;
 use crate::{StateError, View};
 
@@ -112,101 +110,4 @@ pub fn sweeping(view: &dyn View) -> Result<Vec<ShardCommand>, StateError> {
         from = after_prefix(&keys::sweeps_of(store));
     }
     Ok(commands)
-}
-
-/// PLACE commands that let drained members go, or take returned ones back. `is_up` tells whether a
-/// store's node is up.
-///
-/// # Errors
-/// [`StateError`].
-#[deprecated(
-    note = "it counts holders that are down; a shard's leader runs the reconciler instead"
-)]
-pub fn resting(
-    view: &dyn View,
-    cursor: &mut Cursor,
-    is_up: &dyn Fn(StoreId) -> bool,
-) -> Result<Vec<ShardCommand>, StateError> {
-    let own = Own::of(view)?;
-    let mut commands = Vec::new();
-    for (key, value) in page(
-        view,
-        keys::CONTAINER,
-        cursor,
-        Knob::CollectPage.of(STEP_ROWS),
-    )? {
-        if !own.has(keys::container_of_key(&key)?) {
-            continue;
-        }
-        let row = ContainerRow::decode(&value)?;
-        let Some(placement) = &row.placement else {
-            continue;
-        };
-        if placement.copies == 0 || placement.members.iter().all(MemberRow::is_writable) {
-            continue;
-        }
-        let container = keys::container_of_key(&key)?;
-        if let Some(members) = settle(view, container, &row, placement, is_up)? {
-            let floor = tables::floor(view, container.disk)?;
-            let fence = standing_fence(floor.as_ref(), Some(&row));
-            commands.push(ShardCommand::Place {
-                container,
-                generation: fence.map_or(placement.generation, |fence| fence.generation),
-                epoch: PlacementEpoch(placement.epoch.0 + 1),
-                members,
-                layout: Layout::Replicated {
-                    copies: placement.copies,
-                },
-                write_quorum: placement.write_quorum,
-                lost: Vec::new(),
-            });
-        }
-    }
-    Ok(commands)
-}
-
-/// The members without those who may leave; else with one taken back; else nothing.
-fn settle(
-    view: &dyn View,
-    container: ContainerId,
-    row: &ContainerRow,
-    placement: &PlacementRow,
-    is_up: &dyn Fn(StoreId) -> bool,
-) -> Result<Option<Vec<PlacementMember>>, StateError> {
-    let mut without = placement.clone();
-    without.members.retain(MemberRow::is_writable);
-    let mut remaining = without.members.iter();
-    let filling = remaining.any(|member| member.state == MemberState::Filling);
-    // Whether each blob is on enough others takes a walk over all of them: it waits until those who
-    // are to take the places have filled, unless their counters tell that enough others have all.
-    let walks = !filling || has_quorum_of_whole(&without);
-    if walks && is_drained_to(view, container, row.live_blobs, &without)? {
-        return Ok(Some(without.view().members));
-    }
-    let resting = placement
-        .members
-        .iter()
-        .filter(|member| !member.is_writable());
-    let returned = resting
-        .filter(|member| is_up(member.store))
-        .min_by_key(|member| (member.missing, member.store));
-    let filling = placement.members.iter();
-    let substitute = filling
-        .filter(|member| member.state == MemberState::Filling)
-        .max_by_key(|member| (member.missing, member.store));
-    let (Some(returned), Some(substitute)) = (returned, substitute) else {
-        return Ok(None);
-    };
-    if returned.missing >= substitute.missing {
-        return Ok(None);
-    }
-    let mut members = placement.view().members;
-    for member in &mut members {
-        if member.store == returned.store {
-            member.state = MemberState::Filling;
-        } else if member.store == substitute.store {
-            member.state = MemberState::Resting;
-        }
-    }
-    Ok(Some(members))
 }

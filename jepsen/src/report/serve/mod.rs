@@ -20,9 +20,6 @@ use tokio::sync::Semaphore;
 
 /// Connections served at once: a browser opens six.
 pub const CONNECTIONS_MAX: usize = 64;
-/// The former name of `CONNECTIONS_MAX`.
-#[deprecated(note = "renamed to `CONNECTIONS_MAX`")]
-pub const CONNECTIONS_MAXIMUM: usize = CONNECTIONS_MAX;
 /// Pause after a failed accept, so that a lack of descriptors does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
