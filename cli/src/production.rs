@@ -215,7 +215,8 @@ fn halt(name: &str, reason: &HaltReason) {
     let line = format!("{name}: stopped itself: {reason}");
     log::note(Level::Error, name, &line);
     std::process::exit(match reason {
-        // Restarts would fail in the same way, and then another drive would take over.
+        // A wrong owner or mode is no drive failure. Restarting would hit the same error, and
+        // repeated failures would move the node to another drive although this one works.
         HaltReason::DiskFailed(cause) if hedgerow_node::is_access_denied(cause) => EXIT_HALTED,
         HaltReason::DiskFailed(_) => return crate::exit::after_drive_failure(),
         HaltReason::Removed(_) => EXIT_REMOVED,

@@ -61,7 +61,7 @@ pub enum PathState {
 pub enum AttachmentMode {
     /// The holder logs writes and caches the disk's map.
     Exclusive,
-    /// Slower, and only for a clustered disk.
+    /// Several nodes serve a clustered disk at once. I/O is slower than in exclusive mode.
     Shared,
 }
 

@@ -1,7 +1,7 @@
 //! The report that `--junit` asks for: one test case, which passes only if the verdict is *valid*.
 //!
 //! Invariant: the file holds an error from the start until there is a verdict, so a tester that is
-//! killed leaves neither a passing report of an earlier run nor none.
+//! killed leaves a failing report. CI never finds the file missing, or left from an earlier run.
 
 use std::path::Path;
 

@@ -95,7 +95,7 @@ pub struct Results {
     pub coverage: Coverage,
     /// What happened to nodes that nobody asked for.
     pub incidents: Vec<String>,
-    /// Why the test shows less than it seems to. They leave the verdict as it is.
+    /// Gaps in what the run tested. A warning does not change the verdict.
     #[serde(default)]
     pub warnings: Vec<String>,
     /// The operations that cannot be explained together.

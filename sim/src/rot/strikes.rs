@@ -1,7 +1,8 @@
 //! The rot itself: which bits flip beneath the page caches.
 //!
-//! Invariants: only [`destroy`] leaves a row fewer intact pieces than it needs, whatever has rotted
-//! before; of a Raft group either the records of one replica rot, or the states of up to two.
+//! Invariants: every row keeps enough intact pieces to be read, earlier rot included, unless
+//! [`destroy`] strikes it. In a Raft group, rot hits either one replica's log records or the state
+//! files of at most two replicas.
 //! Does not: strike headers, footers, indexes or superblocks. `restart` and other classes do.
 
 use std::collections::BTreeMap;

@@ -70,7 +70,8 @@ fn tell_changes(calls: &[Call], text: &str, steps: &mut Steps) {
     }
 }
 
-/// An answered question to the other cluster, as its caller saw it.
+/// Decodes the caller's side of a mirror's pull: when the reply arrived, the request and the reply.
+/// Returns `None` for any other call, and for a pull that failed.
 fn pull_of(call: &Call) -> Option<(u64, MirrorPull, MirrorPulled)> {
     (call.service.0 == SERVICE_PEERS && !call.is_served).then_some(())?;
     let (at_ns, reply) = call.end.as_ref()?;

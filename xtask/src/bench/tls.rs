@@ -70,7 +70,8 @@ impl<'a> Disk<'a> {
         })
     }
 
-    /// Bytes a second of one pass in sequence, at each of its URLs.
+    /// Reads or writes the disk sequentially, without TLS and then with it. Returns both
+    /// throughputs in bytes per second.
     fn pass(&self, is_write: bool, request_bytes: u64, depth: u32) -> anyhow::Result<[f64; 2]> {
         let [plain, secured] = self.urls.each_ref().map(|url| {
             let mut copy = Command::new("nbdcopy");

@@ -201,7 +201,8 @@ impl Route {
             .then(|| format!("it could not move the route: {error}"))
     }
 
-    /// The worst trouble.
+    /// The most severe problem with the route: a slow move, then an abandoned move, then repeated
+    /// failed checks, then a recent change of the route by another program.
     pub(super) fn trouble(&self, now: Instant) -> Option<Trouble> {
         let trouble = |is_critical, since, text| Trouble {
             is_critical,

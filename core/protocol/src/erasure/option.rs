@@ -165,7 +165,8 @@ impl ErasureEdit {
         }
     }
 
-    /// If it gives a scheme and no delay, it takes the delay that `record` has remembered.
+    /// If this edit sets a scheme without a delay, fills in the delay that `record` kept while
+    /// erasure coding was off.
     #[must_use]
     pub fn with_kept_delay(mut self, record: &Extensions) -> Self {
         if let (Edit::Set(_), None) = (&self.scheme, self.after_seconds) {

@@ -1,6 +1,7 @@
-//! Ends what a writer leaves open in a container: by a low-water mark, or by the fence of its successor.
+//! Tells a shard which of a writer's sequences can no longer commit: by sending the writer's
+//! low-water mark, or by fencing the container for the next writer.
 //!
-//! Until then the shard cannot free the blobs that the writer has overwritten.
+//! The shard needs one of the two before it can free the blobs that the writer has overwritten.
 
 use futures_util::future::join_all;
 use hedgerow_env::{Sequence, WriterId};

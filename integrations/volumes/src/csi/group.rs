@@ -32,7 +32,7 @@ pub(super) struct Group<'a> {
 #[derive(Deserialize)]
 struct Taken {
     id: u64,
-    /// The same for snapshots that were taken together.
+    /// Identifies the consistency group: snapshots that were taken atomically share this value.
     group: String,
     size_bytes: u64,
 }

@@ -50,7 +50,8 @@ impl Guest<'_> {
         }
     }
 
-    /// Takes up to three snapshots, faster than the nodes' lists can show them.
+    /// Pauses, then takes up to three snapshots back to back, so that the nodes' cached lists of
+    /// disks lag behind.
     async fn idle(&mut self) {
         self.trial.pause(self.random.below(1_500)).await;
         for _ in 0..self.random.below(4) {

@@ -186,7 +186,7 @@ impl Damage {
         let (began, mut last, mut next) = (self.env.now(), None::<BlobName>, None);
         let mut work = BTreeMap::<ContainerId, Vec<CorruptBlob>>::new();
         for (count, blob) in reported.iter().enumerate() {
-            // Marking takes a walk over a container's rows, so a request has the blobs of only one.
+            // Marking scans all rows of a container, so each request handles one container's blobs.
             if last.is_some_and(|last| last.container != blob.name.container && !work.is_empty())
                 || count >= MARKED_BLOBS_MAX
                 || count > 0 && self.env.now().since(began) >= PATIENCE

@@ -14,8 +14,8 @@ use crate::{StateError, Update, View};
 
 /// Disks of one answer: at most 2 MiB.
 const DUE_MAX: usize = 1000;
-/// A timer follows the cluster's time back only over a longer step than this. Replicas apply that
-/// rule, so it must stay the same in every release.
+/// If the cluster's time is at most this far behind a timer's last run, the timer does not fire
+/// until the time has caught up. Replicas apply this rule, so no release may change the value.
 const CLOCK_ERROR_MS_MAX: u64 = 3_600_000;
 /// A timer that is at most this far ahead is waited for, so that a leader whose clock lags a little
 /// adds no snapshot to an interval that is over.
