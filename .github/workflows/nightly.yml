@@ -1,4 +1,4 @@
-# Runs seeds that no earlier night has run. docs/simulation/ci.md says how to read a failure.
+# Runs seeds that no earlier night has run. docs/simulation/failures.md says how to read a failure.
 name: nightly
 
 on:

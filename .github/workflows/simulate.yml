@@ -1,5 +1,5 @@
 # Runs seeds and replays tapes in the simulator, and keeps JUnit results, tapes and timelines.
-# docs/simulation/ci.md goes from a red build to the failing step.
+# docs/simulation/failures.md goes from a red build to the failing step.
 name: simulate
 
 on:

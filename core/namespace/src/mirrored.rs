@@ -1,5 +1,5 @@
 //! Which rows of a mirrored share or bucket travel, and in what form. Pure;
-//! docs/protocol/mirrored-rows.md gives the reasons.
+//! docs/protocol/mirroring.md gives the reasons.
 //!
 //! Invariant: no grant travels. Both clusters apply [`portable`], so neither relies on the other.
 //! Does not: wrap or unwrap a bucket's key.

@@ -1,5 +1,5 @@
 //! Active/passive pairs of proxies: the root's record, the members' heartbeats and operators'
-//! requests. Level 10; docs/protocol/pairs.md has the protocol.
+//! requests. Level 10; docs/protocol/clustered.md has the protocol.
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;

@@ -1,5 +1,5 @@
 //! Staged writes: acknowledged at their data quorum, and committed afterwards. Feature level 7, RPC
-//! version 9; docs/protocol/staging.md has the protocol.
+//! version 9; docs/protocol/write-log.md has the protocol.
 
 use hedgerow_env::{
     ContainerId, ContainerIndex, Generation, LayerId, PlacementEpoch, Sequence, StoreId, WriterId,

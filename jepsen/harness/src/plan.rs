@@ -154,10 +154,9 @@ mod tests {
     use super::*;
 
     /// `cli.md` has the examples of the help.
-    const PAGES: [&str; 3] = [
+    const PAGES: [&str; 2] = [
         include_str!("../../../docs/cli.md"),
         include_str!("../../../docs/jepsen.md"),
-        include_str!("../../../docs/jepsen-targets.md"),
     ];
     /// As many as `docs/examples/faults.toml` has.
     const FAULT_FILE_NODES: u16 = 3;

@@ -1,4 +1,4 @@
-//! A node's part in an active/passive pair of proxies. docs/protocol/pairs.md has the protocol.
+//! A node's part in an active/passive pair of proxies. docs/protocol/clustered.md has the protocol.
 //!
 //! `member` sends the heartbeats and moves the address, `watch` decides when a standby takes over,
 //! and `connections` puts the gateways' clients behind the proxy's gate. `route` and `route_keeper`

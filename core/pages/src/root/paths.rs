@@ -1,4 +1,4 @@
-//! Portals and reservations. Feature level 10; docs/protocol/paths.md.
+//! Portals and reservations. Feature level 10; docs/protocol/clustered.md.
 //!
 //! Invariants: a port number is never given to another address while a node advertises its own; a
 //! reservation record changes only by compare-and-set; every portal that holds the disk at a change

@@ -1,4 +1,4 @@
-//! File shares: their size and usage. Feature level 9; docs/protocol/shares.md.
+//! File shares: their size and usage. Feature level 9; docs/protocol/files.md.
 //!
 //! Invariants: a disk is a share from its creation on or never, and has a [`Row`] until it is
 //! deleted; a share counts against its tenant with the size in its options; a report writes no table

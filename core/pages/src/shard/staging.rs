@@ -1,8 +1,8 @@
 //! OPEN RANGE, CLOSE RANGE, RECOVER and TRIM LOG: writes that are acknowledged before their commit.
 //!
-//! Invariants (docs/protocol/staging.md): a container has at most one open range; while it is open
-//! only its writer changes the map, and its marks, names and members stay; a range that has been
-//! closed never opens.
+//! Invariants (docs/protocol/write-log.md): a container has at most one open range; while it is
+//! open only its writer changes the map, and its marks, names and members stay; a range that has
+//! been closed never opens.
 //! Does not: know whether the range's writes are committed. Whoever closes it does.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! What mirroring adds to a bucket's shape. Feature level 20; docs/protocol/mirrored-rows.md.
+//! What mirroring adds to a bucket's shape. Feature level 20; docs/protocol/mirroring.md.
 
 use crate::BucketShape;
 

@@ -1,5 +1,5 @@
 //! Peers: the other clusters with which this one mirrors. Here are their records and operators'
-//! requests; docs/protocol/peers.md has the protocol.
+//! requests; docs/protocol/mirroring.md has the protocol.
 //!
 //! Invariant: a removal needs neither the peer nor a key service.
 
