@@ -6,7 +6,7 @@
 
 use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, VirtualDiskId};
 
-use crate::StateError;
+use crate::state::StateError;
 
 /// Writes fields one after another.
 #[derive(Debug, Clone)]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, GroupId};
 use hedgerow_protocol::{GroupMember, MemberId};
 
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Who leads a group, as this replica knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

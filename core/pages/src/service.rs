@@ -34,16 +34,18 @@ use hedgerow_protocol::{
 };
 use tokio::sync::Notify;
 
+use crate::replica::{GroupReplica, Leadership, ProposeError};
+use crate::root;
 use crate::root::RootMachine;
 use crate::shard::{ShardMachine, copies, garbage, moving, query, split, usage};
-use crate::{GroupReplica, Leadership, ProposeError, StateError, View, root};
+use crate::state::{StateError, View};
 
 use proposals::{Proposals, RootKind, ShardKind};
 use reads::Reads;
 use watch_reports::WatchReports;
 
 pub use corrupt::CorruptionReports;
-pub(crate) use policies::{Policies, PolicyCache};
+pub(crate) use policies::PolicyCache;
 pub(crate) use reports::{Indexes, ReportDesk};
 
 /// Finds the replica of a group that runs on this node.

@@ -18,7 +18,7 @@ use super::Drivers;
 use crate::service::read_local;
 use crate::shard::dedup::work;
 use crate::shard::work::Cursor;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// One request to another shard. What it leaves undone is found again by the next pass.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(2);

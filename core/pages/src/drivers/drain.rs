@@ -18,7 +18,7 @@ use hedgerow_protocol::{
 
 use super::Drivers;
 use super::health::without_silence;
-use crate::GroupReplica;
+use crate::replica::GroupReplica;
 use crate::root::absence::{self, Holdings, counted, is_member};
 
 /// A shard's leader must learn of the topology and finish a walk before it reports.

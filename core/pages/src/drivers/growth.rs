@@ -13,9 +13,9 @@ use hedgerow_protocol::{
     GroupMember, GroupRecord, MemberId, NodeReply, NodeState, Roles, ShardTable, Topology,
 };
 
-use crate::Leadership;
 use crate::placement::replica_plan::load_of;
 use crate::placement::{choose_group_members, replicas_wanted};
+use crate::replica::Leadership;
 
 fn pages_nodes(topology: &Topology) -> usize {
     let nodes = topology.nodes.iter();

@@ -13,9 +13,10 @@ use hedgerow_env::{GroupId, StoreId};
 use hedgerow_protocol::{ClusterView, Liveness};
 
 use super::Drivers;
+use crate::replica::GroupReplica;
 use crate::service::read_local;
 use crate::shard::{feeds, split};
-use crate::{GroupReplica, View};
+use crate::state::View;
 
 /// What a leader has yet to announce. A new leader does not know what its predecessor announced,
 /// and starts from the beginning of the feeds.

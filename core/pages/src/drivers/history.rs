@@ -20,7 +20,7 @@ use hedgerow_protocol::{
 use super::Drivers;
 use crate::root::snapshots::work::{self, Lane};
 use crate::service::read_local;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Disks that a lane works on at once. Their steps share log entries, behind which commits wait.
 const TURN_DISKS: usize = 4;

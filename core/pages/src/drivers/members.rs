@@ -22,7 +22,8 @@ use super::growth::{self, Step};
 use super::voters::Situation;
 use crate::placement::hosts::Hosts;
 use crate::placement::replica_plan::ReplicaPlan;
-use crate::{Follower, GroupReplica, Leadership, ProposeError, root};
+use crate::replica::{Follower, GroupReplica, Leadership, ProposeError};
+use crate::root;
 
 /// A command to the root within one round.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -125,7 +126,7 @@ impl Drivers {
             && self.learned.load(Ordering::SeqCst) != replica.applied_index()
         {
             let index = replica.applied_index();
-            let ask = |view: &dyn crate::View, _| {
+            let ask = |view: &dyn crate::state::View, _| {
                 let state = root::query::cluster_state(view)?;
                 Ok((
                     state,

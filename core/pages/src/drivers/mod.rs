@@ -44,7 +44,7 @@ use hedgerow_env::{Env, GroupId};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{GroupBody, GroupReply, GroupRequest, ROOT_GROUP};
 
-use crate::GroupReplica;
+use crate::replica::GroupReplica;
 use crate::service::{GroupService, Replicas};
 
 /// How many groups of which size, and how fast the leaders act.

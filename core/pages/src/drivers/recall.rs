@@ -13,9 +13,9 @@ use hedgerow_protocol::{
 };
 
 use super::Drivers;
-use crate::View;
 use crate::service::read_local;
 use crate::shard::dedup::recall::Search;
+use crate::state::View;
 
 /// The least pause between two searches, in rounds of the drivers.
 const PAUSE_ROUNDS: u32 = 3;

@@ -17,12 +17,13 @@ use hedgerow_protocol::{
 };
 
 use super::Drivers;
-use crate::placement::Stores;
+use crate::placement::{Policies, Stores};
 use crate::reconcile::{Cluster, Fill, FillLevels, Horizon, Progress, Queue, StuckFills, Walk};
-use crate::service::{Indexes, Policies, ReportDesk, read_local};
+use crate::replica::GroupReplica;
+use crate::service::{Indexes, ReportDesk, read_local};
 use crate::shard::work::Cursor;
 use crate::shard::{forget, survey};
-use crate::{GroupReplica, View};
+use crate::state::View;
 
 /// One question to the root; the walk goes on with what it knows if there is no answer.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(1);

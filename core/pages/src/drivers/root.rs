@@ -18,10 +18,11 @@ use super::growth::plan_shards;
 use super::health::HealthWatch;
 use super::history::Lanes;
 use super::leases::LeaseWatch;
+use crate::replica::GroupReplica;
+use crate::root;
 use crate::root::RootMachine;
 use crate::root::snapshots::work;
 use crate::service::read_local;
-use crate::{GroupReplica, root};
 
 /// Leases are looked at this often; it adds to the wait and never shortens it.
 const LEASE_ROUND: Duration = Duration::from_millis(250);
@@ -73,7 +74,7 @@ impl Drivers {
         replica: &Arc<dyn GroupReplica>,
         query: RootQuery,
     ) -> Option<RootAnswer> {
-        let ask = move |view: &dyn crate::View, _| root::query::answer(view, &query);
+        let ask = move |view: &dyn crate::state::View, _| root::query::answer(view, &query);
         match read_local(replica, ask).await {
             Ok(answer) => Some(answer),
             Err(reason) => {
@@ -197,7 +198,7 @@ impl Drivers {
             if at_rest == Some(now) {
                 continue;
             }
-            let read = |view: &dyn crate::View, _| {
+            let read = |view: &dyn crate::state::View, _| {
                 Ok((RootMachine::feature_level(view)?, work::lanes(view)?))
             };
             let (level, wanted) = match read_local(&replica, read).await {

@@ -7,10 +7,11 @@ use hedgerow_env::{GroupId, Knob, event};
 use hedgerow_protocol::{GroupBody, ShardCommand, ShardRequest};
 
 use super::Drivers;
+use crate::replica::GroupReplica;
 use crate::service::read_local;
 use crate::shard::work::{self, Cursor};
 use crate::shard::{counters, dedup};
-use crate::{GroupReplica, View};
+use crate::state::View;
 
 /// Commands of one round in one proposal; more wait for the next.
 const ROUND_COMMANDS: usize = 256;

@@ -17,9 +17,10 @@ use hedgerow_protocol::{
 };
 
 use super::Drivers;
+use crate::replica::GroupReplica;
 use crate::root::split::under_way;
 use crate::service::read_local;
-use crate::{GroupReplica, Pair};
+use crate::state::Pair;
 
 /// One page of rows, read.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -16,9 +16,9 @@ use hedgerow_env::{GroupId, NodeId};
 use hedgerow_protocol::{GroupMember, MemberId, ShardTable};
 
 use super::growth::{self, Step};
-use crate::Leadership;
 use crate::placement::hosts::tie_break;
 use crate::placement::replica_plan::{ReplicaPlan, additions, removal_gain, staying_nodes};
+use crate::replica::Leadership;
 
 /// The root records no more members of a group.
 const VOTERS_MAX: usize = 10;

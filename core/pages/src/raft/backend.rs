@@ -15,7 +15,7 @@ use hedgerow_disk::{VerifiedError, VerifiedFile};
 use hedgerow_env::{DiskError, Env, HaltReason};
 use tokio::sync::Notify;
 
-use crate::StateError;
+use crate::state::StateError;
 
 /// What the store can learn of its backend after a call failed.
 #[derive(Debug, Default)]

@@ -21,8 +21,7 @@ use super::backend::{Backend, Health};
 use super::changes::{Changes, redo_piece};
 use super::store::Applied;
 use super::views::{Definition, Reading, state_error};
-use crate::state::Pair;
-use crate::{StateError, View};
+use crate::state::{Pair, StateError, View};
 
 pub(super) const STATE: Definition = Definition::new("state");
 const INCOMING: Definition = Definition::new("incoming");

@@ -21,7 +21,7 @@ use super::runs::sorted_config;
 use super::state_files::{remove_btree, remove_file, runs_path};
 use super::store::StateStore;
 use super::views::Reading;
-use crate::StateError;
+use crate::state::StateError;
 
 /// The keys and values that one step copies. Commits wait for it.
 const STEP_BYTES: usize = 1 << 20;

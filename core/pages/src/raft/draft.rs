@@ -16,7 +16,7 @@ use super::state_files::open_runs;
 use super::state_names::state_name;
 use super::store::{Applied, StateStore};
 use super::types::{LogId, Membership, StoredMembership};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// The cache of each file. A recovery may have two open for each of 1,024 shards.
 const CACHE_BYTES: usize = 1 << 20;

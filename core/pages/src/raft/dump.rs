@@ -13,7 +13,7 @@ use super::host::PagesHost;
 use super::spool::{Piece, Spool};
 use super::store::StateStore;
 use super::types::{LogId, SpooledPairs, term_of};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// A page ends with the row that brings it to so many bytes. With the longest row it still fits an
 /// operator's request.

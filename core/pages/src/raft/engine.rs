@@ -6,8 +6,7 @@ use super::btree::BTree;
 use super::runs::Runs;
 use super::store::Applied;
 use super::views::Reading;
-use crate::StateError;
-use crate::state::Pair;
+use crate::state::{Pair, StateError};
 
 pub(super) enum Engine {
     BTree(Box<BTree>),

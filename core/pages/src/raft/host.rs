@@ -50,7 +50,8 @@ use super::state_repair::Voters;
 use super::state_source::OpenViews;
 use super::store::StateStore;
 use super::timing::RaftTiming;
-use crate::{GroupReplica, Machine, StateError};
+use crate::replica::GroupReplica;
+use crate::state::{Machine, StateError};
 
 pub(crate) struct HostState {
     pub(crate) env: Env,

@@ -14,7 +14,8 @@ use hedgerow_protocol::MemberId;
 use super::network::Addresses;
 use super::registry::RegistryError;
 use super::timing::RaftTiming;
-use crate::{Machine, ProposeError, StateError};
+use crate::replica::ProposeError;
+use crate::state::{Machine, StateError};
 
 /// Gives each group its machine.
 pub type Machines = Arc<dyn Fn(GroupId) -> Arc<dyn Machine> + Send + Sync>;

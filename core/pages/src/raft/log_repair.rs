@@ -29,7 +29,7 @@ use super::log::Log;
 use super::log_record::{Body, LostEntry};
 use super::state_repair::RepairProgress;
 use super::types::Membership;
-use crate::StateError;
+use crate::state::StateError;
 
 /// For one answer: the peer reads up to a megabyte from its journal.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);

@@ -22,7 +22,7 @@ use super::staging::{Staged, Staging};
 use super::steps;
 use super::store::{Applied, StateStore, StateView};
 use super::types::{Entry, LogId, Outcomes, SnapshotMeta, StoredMembership, Types};
-use crate::{Machine, StateError};
+use crate::state::{Machine, StateError};
 
 /// Entries applied in one call: enough to spread its cost, few enough that answers do not
 /// wait long for their neighbours.

@@ -25,8 +25,7 @@ use super::network::Network;
 use super::quiesce::Quiescence;
 use super::steps::Promotion;
 use super::types::{Batch, LogId, Types, Vote};
-use crate::replica::ReadJob;
-use crate::{Follower, GroupReplica, Leadership, ProposeError, Proposed};
+use crate::replica::{Follower, GroupReplica, Leadership, ProposeError, Proposed, ReadJob};
 
 pub(crate) type TypedRaft = Raft<Types, StateHandle>;
 

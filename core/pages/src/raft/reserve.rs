@@ -29,7 +29,7 @@ use super::host_config::{HostError, Machines};
 use super::log::Log;
 use super::machine::StateHandle;
 use super::registry::ReplicaRecord;
-use crate::{Machine, StateError};
+use crate::state::{Machine, StateError};
 
 /// First pause before a replica without room is tried again: room comes back by deletions.
 const PAUSE_MIN: Duration = Duration::from_millis(500);

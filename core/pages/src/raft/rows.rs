@@ -14,8 +14,7 @@ use hedgerow_disk::sorted::Direction;
 use super::changes::Changes;
 use super::row_key::RowKey;
 use super::views::Reading;
-use crate::state::Pair;
-use crate::{StateError, Update, View};
+use crate::state::{Pair, StateError, Update, View};
 
 /// What a row takes beside its bytes: its key and its place in a tree's node, which is two thirds full.
 const ROW_OVERHEAD_BYTES: usize = 144;

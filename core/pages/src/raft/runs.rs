@@ -16,8 +16,7 @@ use super::backend::Health;
 use super::changes::Changes;
 use super::store::Applied;
 use super::views::Reading;
-use crate::StateError;
-use crate::state::Pair;
+use crate::state::{Pair, StateError};
 
 pub(super) fn sorted_config(cache_bytes: usize) -> SortedConfig {
     let mut config = SortedConfig::default();

@@ -27,7 +27,7 @@ use super::store::StateStore;
 use super::types::{Entry, Membership};
 use crate::root::RootMachine;
 use crate::shard::ShardMachine;
-use crate::{Machine, StateError, View};
+use crate::state::{Machine, StateError, View};
 
 /// What can be read of a node's replicas.
 pub struct Salvage {

@@ -16,8 +16,7 @@ use super::conversion::Progress;
 use super::engine::Engine;
 use super::store::{Applied, StateStore};
 use super::types::{LogId, SnapshotMeta};
-use crate::state::Pair;
-use crate::{Machine, StateError};
+use crate::state::{Machine, Pair, StateError};
 
 /// Why a chunk or an end was not taken.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

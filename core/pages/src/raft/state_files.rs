@@ -15,7 +15,7 @@ use super::host_config::HostError;
 use super::runs::sorted_config;
 use super::state_names::RUNS_SUFFIX;
 use super::store::StateStore;
-use crate::StateError;
+use crate::state::StateError;
 
 /// The sorted file of the state whose file of redb is, or would be, at `path`.
 pub(super) fn runs_path(path: &str) -> String {

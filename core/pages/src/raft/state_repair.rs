@@ -29,7 +29,7 @@ use super::store::StateStore;
 use super::types::{
     FetchStep, LogId, Membership, SnapshotMeta, StateFetch, StateFetched, Vote, term_of,
 };
-use crate::{Machine, StateError};
+use crate::state::{Machine, StateError};
 
 /// The RPC version that brought [`StateFetch`].
 const FETCH_VERSION: u16 = 27;

@@ -38,7 +38,7 @@ use super::rows::{Applying, Present, Rows};
 use super::runs::Runs;
 use super::types::{Entry, LogId, Outcomes, StoredApplied, StoredMembership};
 use super::views::Reading;
-use crate::{Machine, StateError, Update, View};
+use crate::state::{Machine, StateError, Update, View};
 
 /// Batches applied without a sync: the bound keeps a restart's replay short, and what changed in memory.
 const UNSYNCED_BYTES_MAX: usize = 8 << 20;

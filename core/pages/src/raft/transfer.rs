@@ -22,8 +22,7 @@ use super::network::{Client, unexpected};
 use super::spool::Piece;
 use super::store::StateView;
 use super::types::{LogId, RaftReply, RaftRequest, SnapshotMeta, SpooledPairs, Types, Vote};
-use crate::View;
-use crate::state::Pair;
+use crate::state::{Pair, View};
 
 /// Bytes of pairs in one chunk of a snapshot, as long as single pairs allow it.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -311,7 +310,7 @@ const AFTER_ALL_KEYS: [u8; 64] = [0xff; 64];
 pub(super) fn pairs_after(
     view: &dyn View,
     held: Option<Vec<u8>>,
-) -> Result<Vec<Pair>, crate::StateError> {
+) -> Result<Vec<Pair>, crate::state::StateError> {
     let mut from = held.map_or_else(Vec::new, successor);
     let mut pairs: Vec<Pair> = Vec::new();
     let mut bytes = 0;

@@ -10,8 +10,7 @@ use redb::{ReadOnlyTable, ReadableTableMetadata};
 
 use super::backend::Health;
 use super::runs::Failures;
-use crate::state::Pair;
-use crate::{StateError, View};
+use crate::state::{Pair, StateError, View};
 
 /// Keys and values are plain bytes in byte order.
 pub(crate) type Definition = redb::TableDefinition<'static, &'static [u8], &'static [u8]>;

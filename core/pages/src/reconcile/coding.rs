@@ -9,9 +9,7 @@ use hedgerow_env::{ContainerId, VirtualDiskId};
 use hedgerow_protocol::{CodedUsage, DiskReplication};
 
 use super::{Cluster, Container};
-use crate::placement::{Rules, place_among, stripes};
-use crate::service::Policies;
-use crate::shard::coding::GROWTH_PERCENT_MAX;
+use crate::placement::{GROWTH_PERCENT_MAX, Policies, Rules, place_among, stripes};
 
 #[derive(Debug, Default)]
 pub(super) struct CodingSums {

@@ -10,9 +10,9 @@ use hedgerow_protocol::MemberState;
 
 use super::{Cluster, Container, Member};
 use crate::placement::{
-    Candidate, Deviation, Fitness, MEMBERS_MAX, Misfit, Rules, Store, candidates, pick,
+    Candidate, Deviation, Fitness, MEMBERS_MAX, Misfit, Rules, Store, candidates, is_spread,
+    needs_for_spread, pick,
 };
-use crate::root::stop_check::{is_spread, needs_for_spread};
 
 pub(super) struct Draft<'a> {
     pub(super) cluster: &'a Cluster,

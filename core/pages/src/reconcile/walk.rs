@@ -17,8 +17,7 @@ use super::progress::Left;
 use super::queue::Queue;
 use super::tiering::{Reason, Tiering};
 use super::{Cluster, Container, Fill, Member, Step};
-use crate::placement::{Fitness, MEMBERS_MAX, Rules, Store};
-use crate::service::Policies;
+use crate::placement::{Fitness, MEMBERS_MAX, Policies, Rules, Store};
 
 #[derive(Debug, Default)]
 pub(crate) struct Walk {

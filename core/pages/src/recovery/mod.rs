@@ -29,11 +29,11 @@ use self::sources::Sources;
 pub use self::sources::StagedDumps;
 use self::survivors::Survivors;
 pub use self::survivors::call;
-use crate::StateError;
 use crate::raft::draft::Draft;
 use crate::raft::{HostError, StateFiles};
 use crate::root::recovery::{Founding, Outline};
 use crate::root::suspension::suspend;
+use crate::state::StateError;
 
 /// Above the replica numbers that the former cluster may have handed out unseen.
 const REPLICA_JUMP: u64 = 1000;

@@ -17,7 +17,7 @@ use crate::raft::draft::Draft;
 use crate::raft::dump::{next_key, page};
 use crate::root::recovery::{Outline, outline};
 use crate::shard::recovery::{Reach, is_copied, reach, reach_key};
-use crate::{MemoryState, StateError, Update};
+use crate::state::{MemoryState, StateError, Update};
 
 /// Of a staged dump's files. No replica has it.
 const STAGED: ReplicaNumber = ReplicaNumber(0);

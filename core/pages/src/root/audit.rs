@@ -11,7 +11,7 @@ use hedgerow_protocol::{
 
 use super::tables::{self, Stop, invalid};
 use crate::fields::{Put, after_prefix};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const ENTRY: u8 = 42;
 const NONCE: u8 = 43;

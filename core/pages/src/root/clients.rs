@@ -18,7 +18,7 @@ use hedgerow_protocol::{
 
 use super::keys;
 use super::tables::{self, Stop, invalid};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Stands for a disk as it was before its reverts. No disk has this id.
 const REVERTED: VirtualDiskId = VirtualDiskId(0);

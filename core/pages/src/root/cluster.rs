@@ -15,7 +15,7 @@ use hedgerow_protocol::{
 use super::tables::{self, Stop, invalid};
 use super::{keys, lifecycle, status};
 use crate::fields::{Put, Take};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Most stores of a node: the limit of a handshake.
 const STORES_MAX: usize = 64;

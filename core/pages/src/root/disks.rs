@@ -17,7 +17,7 @@ use super::snapshots::{reclaim, revert};
 use super::tables::{self, Stop, invalid};
 use super::tenancy::{self, quota};
 use super::{buckets, clients, domains, erasure, listing, options, policy, shares, status, trash};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Longest description, in bytes.
 pub const DESCRIPTION_BYTES_MAX: usize = 1024;

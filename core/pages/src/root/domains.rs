@@ -19,7 +19,7 @@ use hedgerow_protocol::{
 use super::tables::{self, Stop, refusal};
 use super::{key_rings, options, status, trash};
 use crate::fields::{Put, Take};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const MEMBER: u8 = 110;
 

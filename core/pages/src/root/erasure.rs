@@ -10,7 +10,7 @@ use hedgerow_protocol::{
 use super::sites::Sites;
 use super::tables::{self, Stop, invalid};
 use super::{options, policy, status};
-use crate::View;
+use crate::state::View;
 
 /// Checks a new disk's option against the feature level and the disk's policy.
 pub(super) fn check_new(new: &NewDisk, committed: u16) -> Result<(), RootRefusal> {

@@ -12,7 +12,7 @@ use hedgerow_protocol::{
 
 use super::tables::{self, Stop, invalid};
 use super::{options, shares, tenancy};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// A new size that a guard forbids.
 pub(super) struct ForbiddenShrink {

@@ -25,7 +25,7 @@ use hedgerow_protocol::{
 use super::keys;
 use super::tables::{self, Stop, invalid, refusal};
 use crate::fields::{Put, after_prefix};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const RING: u8 = 100;
 const RING_OF_DISK: u8 = 101;

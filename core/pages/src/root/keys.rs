@@ -55,8 +55,8 @@
 use hedgerow_env::{GroupId, NodeId, StoreId, TenantId, VirtualDiskId};
 use hedgerow_protocol::ProxySession;
 
-use crate::StateError;
 use crate::fields::{Put, Take};
+use crate::state::StateError;
 
 pub(super) const NODE: u8 = 2;
 pub(super) const REPLICA: u8 = 5;

@@ -23,7 +23,7 @@ use super::snapshots::reclaim::is_retained;
 use super::snapshots::revert::check_not_reverting;
 use super::sole_holder::{self, SoleHolder};
 use super::tables::{self, Stop};
-use crate::{StateError, Update};
+use crate::state::{StateError, Update};
 
 /// Ended sessions remembered for each node: a request of an older one, delayed past as many
 /// restarts of its proxy, would be granted a lease that nobody renews, and lose it again.

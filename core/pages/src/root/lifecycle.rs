@@ -16,7 +16,7 @@ use hedgerow_protocol::{
 
 use super::tables::{self, Stop, invalid};
 use super::{absence, cluster, keys, query, status};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// The failure of a store that its node's record no longer lists.
 const VANISHED: &str = "its node started without it";

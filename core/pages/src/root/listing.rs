@@ -13,7 +13,7 @@ use hedgerow_protocol::{LEVEL_MANAGEMENT, RefusalKind};
 use super::keys::{self, Counter};
 use super::tables::{self, Stop, refusal};
 use crate::fields::{Put, Take};
-use crate::{Pair, StateError, Update, View};
+use crate::state::{Pair, StateError, Update, View};
 
 /// A shorter list is cheap to send, and its commands are spared the write of the summary.
 pub(super) const SUMMARY_FROM_DISKS: u64 = 64;

@@ -10,8 +10,7 @@ use super::tables::{self, Stop};
 use super::{
     clients, cluster, disks, keys, leases, lifecycle, options, settings, split, status, verdicts,
 };
-use crate::state::check_level;
-use crate::{Machine, StateError, Update, View};
+use crate::state::{Machine, StateError, Update, View, check_level};
 
 /// The state machine of the root group.
 #[derive(Debug, Clone, Copy, Default)]

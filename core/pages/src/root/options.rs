@@ -14,7 +14,7 @@ use hedgerow_protocol::{
 use super::tables::{self, Stop, invalid};
 use super::{keys, status};
 use crate::fields::Put;
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const CRITICAL_TAGS: [u16; 4] = [TAG_READ_ONLY, TAG_BUCKET, TAG_SHARE, TAG_ERASURE];
 

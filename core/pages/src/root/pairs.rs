@@ -14,7 +14,7 @@ use hedgerow_protocol::{
 use super::tables::{self, Stop, invalid, refusal};
 use super::{keys, leases};
 use crate::fields::Put;
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const PAIR: u8 = 150;
 const CONNECTIONS: u8 = 151;

@@ -18,7 +18,7 @@ use super::keys::{self, Counter};
 use super::tables::{self, Stop, invalid, refusal};
 use super::{clients, disks, leases, lifecycle};
 use crate::fields::Put;
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 // docs/format/pages-state.md has the layouts.
 const RESERVATIONS: u8 = 140;

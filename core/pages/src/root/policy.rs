@@ -17,7 +17,7 @@ use super::sites::{self, Sites};
 use super::tables::{self, Stop, invalid};
 use super::tenancy::quota;
 use super::{disks, domains, keys, listing, options, sole_holder, status};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Checks what can be checked of a change without the disk and the cluster.
 ///

@@ -9,7 +9,7 @@ use hedgerow_protocol::{
 };
 
 use super::{clients, keys, options, snapshots, status, tables};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Answers `query`.
 ///

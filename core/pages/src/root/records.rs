@@ -11,7 +11,7 @@ use hedgerow_protocol::{
 
 use super::tables::{self, Stop, invalid, refusal};
 use crate::fields::{Put, Take, after_prefix};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const ROW: u8 = 40;
 const SUMMARY: u8 = 41;

@@ -21,7 +21,7 @@ use super::{RootMachine, clients, cluster, disks, key_rings, leases, lifecycle, 
 use super::{shares, status};
 use crate::fields::Put;
 use crate::shard::recovery::{DiskRules, Traces};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Writer ids must stay below 2^40, so this allows 4,000 recoveries.
 const WRITER_JUMP: u64 = 1 << 28;

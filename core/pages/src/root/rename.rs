@@ -13,7 +13,7 @@ use hedgerow_protocol::{
 use super::snapshots::{clones, revert};
 use super::tables::{self, Stop, invalid, refusal};
 use super::{clients, disks, keys, mirrors, options, shares, tenancy};
-use crate::{Update, View};
+use crate::state::{Update, View};
 
 pub(super) fn rename(
     state: &mut dyn Update,

@@ -7,7 +7,7 @@ use hedgerow_protocol::{LEVEL_GUARDS, RootOutcome, RootRefusal, Settings, Settin
 
 use super::tables::{self, Stop, invalid};
 use super::{keys, status};
-use crate::{Update, View};
+use crate::state::{Update, View};
 
 /// `SetSettings`.
 pub(super) fn set(

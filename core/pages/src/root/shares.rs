@@ -18,7 +18,7 @@ use super::tables::{self, Stop, invalid, refusal};
 use super::tenancy::{self, quota};
 use super::{disks, keys, options};
 use crate::fields::{Put, Take, after_prefix};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// The table of shares, by disk. docs/format/pages-state.md has the layout.
 const SHARE: u8 = 120;

@@ -11,7 +11,7 @@ use hedgerow_protocol::{AttachMode, DiskEntries, DiskRecord, LEVEL_SOLE_HOLDER};
 
 use super::tables;
 use crate::fields::{Put, Take};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 // docs/format/pages-state.md has the layout.
 pub(super) const SOLE_HOLDER: u8 = 147;

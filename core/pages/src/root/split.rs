@@ -16,7 +16,7 @@ use hedgerow_protocol::{
 use super::snapshots::{PENDING_PRUNE, PENDING_REVERT};
 use super::tables::{self, Stop, invalid};
 use super::{RootMachine, keys};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// `SplitShard`.
 pub(super) fn begin(

@@ -9,7 +9,7 @@ use hedgerow_protocol::{
 };
 
 use super::{keys, tables};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Whether the level that brought these rows is committed. Commands of earlier levels must ask
 /// before they write any.

@@ -9,15 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{NodeId, VirtualDiskId};
 use hedgerow_protocol::{
-    ClusterView, DiskEntry, DiskState, GroupRecord, NodeRecord, PlacementRule, Policy,
-    ReplicationReport,
+    ClusterView, DiskEntry, DiskState, GroupRecord, NodeRecord, PlacementRule, ReplicationReport,
 };
 
 use super::absence::{self, Holdings, listed};
-use crate::placement::{Fitness, Rules, Store, Stores};
-
-/// The fewest copies that keep a write quorum without one of them.
-const REDUNDANT_COPIES: u8 = 3;
+use crate::placement::{
+    REDUNDANT_COPIES, Rules, Store, Stores, is_redundant, is_spread, needs_for_spread,
+    usable_stores,
+};
 
 /// Why a node cannot stop now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,19 +41,6 @@ pub struct StopCheck<'a> {
     quorums: BTreeMap<(u8, Vec<String>), (Rules, Vec<String>)>,
     /// The names of the disks whose policy has too few copies to do without a node.
     thin_disks: BTreeMap<VirtualDiskId, String>,
-}
-
-/// Whether the writes of a disk with `policy` must reach two failure domains, and are meant to go
-/// on without any one node.
-#[must_use]
-pub fn is_spread(policy: &Policy) -> bool {
-    policy.placement != PlacementRule::Agnostic && is_redundant(policy)
-}
-
-/// Whether a disk with `policy` has enough copies to do without any one node.
-#[must_use]
-pub fn is_redundant(policy: &Policy) -> bool {
-    policy.replication_factor >= REDUNDANT_COPIES
 }
 
 impl<'a> StopCheck<'a> {
@@ -191,34 +177,6 @@ impl<'a> StopCheck<'a> {
         let mut disks = self.spread_disks.iter();
         disks.find(|(rules, _)| needs_for_spread(&self.stores, rules, node, &is_present))
     }
-}
-
-/// The stores that a new container with `rules` may be placed on.
-fn usable_stores<'a>(stores: &'a Stores, rules: &Rules) -> Vec<&'a Store> {
-    Vec::from_iter(stores.iter().filter(|store| {
-        rules.allows(store) && !store.is_draining && store.fitness() != Fitness::Failed
-    }))
-}
-
-/// Whether writes under `rules` wait for `node`: the other nodes that are present share one failure
-/// domain, and are too few to hold all copies. A member outside that domain then has no substitute.
-pub(crate) fn needs_for_spread(
-    stores: &Stores,
-    rules: &Rules,
-    node: NodeId,
-    is_present: impl Fn(&Store) -> bool,
-) -> bool {
-    let usable = usable_stores(stores, rules);
-    let domains = |stores: &[&Store]| {
-        BTreeSet::from_iter(stores.iter().map(|store| rules.domain(&store.location))).len()
-    };
-    let mut others = usable.clone();
-    others.retain(|store| store.node != node && is_present(store));
-    let other_nodes = BTreeSet::from_iter(others.iter().map(|store| store.node)).len();
-    usable.iter().any(|store| store.node == node)
-        && domains(&usable) > 1
-        && domains(&others) < 2
-        && other_nodes < rules.policy.replication_factor.into()
 }
 
 fn lone_node_reason(rules: &Rules, disks: &[String]) -> String {

@@ -14,7 +14,7 @@ use hedgerow_protocol::{
 use super::records;
 use super::recovery::edit;
 use super::tables::Stop;
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const TABLE: RecordTable = RecordTable::SUSPENSION;
 

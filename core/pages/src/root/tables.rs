@@ -9,7 +9,7 @@ use hedgerow_protocol::{
 
 use super::keys::{self, Counter};
 use crate::fields::{Put, Take, after_prefix};
-use crate::{Pair, StateError, Update, View};
+use crate::state::{Pair, StateError, Update, View};
 
 /// Rows read at once by jobs that walk a table.
 const PAGE_ROWS: usize = 1024;

@@ -22,7 +22,7 @@ pub(super) use self::query::{answer, fill};
 use super::tables::{self, Stop, invalid, refusal};
 use super::{buckets, disks, domains, keys, listing, options, policy, shares, snapshots};
 use crate::fields::Put;
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 pub(super) fn apply(
     state: &mut dyn Update,

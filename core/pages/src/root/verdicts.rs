@@ -16,7 +16,7 @@ use hedgerow_protocol::{
 use super::tables::{self, Stop, invalid};
 use super::{cluster, keys, status};
 use crate::fields::{Put, Take};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// The time that leaders have counted for a node, as last saved. A lower bound.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use super::{Asked, Failure, ask_shard, reads};
 use crate::placement::Stores;
 use crate::shard::coding::{self, CodingPlan};
 use crate::shard::{ShardMachine, moving, query, split};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Answers a question that takes nothing but the state.
 pub(super) fn answer(view: &dyn View, question: CodingQuery) -> Result<ShardReply, StateError> {

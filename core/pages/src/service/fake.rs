@@ -11,11 +11,10 @@ use hedgerow_env::{BoxFuture, Env, GroupId, NodeId, ReplicaNumber, StoreId};
 use hedgerow_protocol::{GroupMember, MemberId, ROOT_GROUP};
 
 use super::Replicas;
+use crate::replica::{GroupReplica, Leadership, ProposeError, Proposed, ReadJob};
 use crate::root::RootMachine;
 use crate::shard::ShardMachine;
-use crate::{
-    GroupReplica, Leadership, Machine, MemoryState, ProposeError, Proposed, ReadJob, View,
-};
+use crate::state::{Machine, MemoryState, View};
 
 /// How long a proposal or a round of the read index takes.
 pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(2);

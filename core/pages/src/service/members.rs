@@ -5,7 +5,7 @@ use std::time::Duration;
 use hedgerow_env::NodeId;
 use hedgerow_protocol::{GroupBody, GroupReply};
 
-use crate::GroupReplica;
+use crate::replica::GroupReplica;
 
 /// The voters have this long to confirm the membership: less than a client's attempt.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);

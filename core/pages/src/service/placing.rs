@@ -53,7 +53,7 @@ impl Asked<'_> {
         if let Some(scheme) = container.scheme() {
             return Box::pin(self.place_companion((container, scheme), generation, policy)).await;
         }
-        let ask = move |view: &dyn crate::View, _| {
+        let ask = move |view: &dyn crate::state::View, _| {
             let refusal = moving::refusal(view, container)?;
             Ok((refusal, query::placement(view, container)?))
         };
@@ -115,7 +115,7 @@ impl Asked<'_> {
         generation: Generation,
         policy: &Policy,
     ) -> Result<ShardReply, Failure> {
-        let ask = move |view: &dyn crate::View, _| {
+        let ask = move |view: &dyn crate::state::View, _| {
             let (refusal, barred) = (
                 moving::refusal(view, container)?,
                 query::retiring(view, container)?,
@@ -170,7 +170,7 @@ impl Asked<'_> {
         let container = wish.container;
         let mut reply = ShardReply::Refused(ShardRefusal::NotPlaced);
         for _ in 0..ATTEMPTS {
-            let ask = move |view: &dyn crate::View, _| {
+            let ask = move |view: &dyn crate::state::View, _| {
                 let refusal = moving::refusal(view, container)?;
                 let placement = query::placement(view, container)?;
                 Ok((refusal, placement, query::retiring(view, container)?))

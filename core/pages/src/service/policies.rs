@@ -4,139 +4,19 @@
 //! Does not: expire. While the root is unreachable, placement goes on with what is cached.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hedgerow_env::VirtualDiskId;
-use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::{
-    ClusterState, DiskEntry, DiskState, DomainId, KeptCopies, Policy, Residence,
-};
+use hedgerow_protocol::Policy;
 
 use super::Asked;
 use super::demand::Demand;
-use crate::ReadGraph;
-use crate::placement::{Protection, Rules};
+use crate::placement::{Policies, Rules};
 
 /// How long a write that needs a placement waits for the root: half of one attempt of its request.
 pub(super) const ROOT_WAIT: Duration = Duration::from_millis(750);
-
-/// One listing of the root's disks.
-#[derive(Debug, Default)]
-pub(crate) struct Policies {
-    /// The listing is at least as new as the cluster state with this index.
-    pub(crate) state_index: u64,
-    /// Each disk that a live disk reads.
-    disks: BTreeMap<VirtualDiskId, Protection>,
-    /// Each deduplication domain that a live disk may refer to.
-    domains: BTreeMap<DomainId, Protection>,
-    /// The size of each live disk.
-    pub(crate) sizes: BTreeMap<VirtualDiskId, u64>,
-}
-
-impl Policies {
-    /// `entries` must have been asked for after `state` was known, and list live disks first. A disk
-    /// in the trash counts as live.
-    pub(crate) fn new(state: &ClusterState, entries: &[DiskEntry]) -> Self {
-        let mut policies = Self {
-            state_index: state.index,
-            ..Self::default()
-        };
-        let live = entries.iter().filter(|entry| match entry.record.state {
-            DiskState::Ready => true,
-            DiskState::Trashed => !active(Mutant::TrashNotHealed),
-            DiskState::Deleting => false,
-        });
-        for entry in live.clone() {
-            let domain = entry.options.dedup_domain().map(DomainId);
-            policies.add(entry.record.disk, &Rules::of_entry(entry), domain);
-            (policies.sizes).insert(entry.record.disk, entry.record.size_bytes);
-        }
-        let graph = ReadGraph::new(entries);
-        for entry in live.filter(|_| !active(Mutant::CloneDemandIgnored)) {
-            let (heir, rules) = (entry.record.disk, Rules::of_entry(entry));
-            for (ancestor, domain) in graph.chain(heir).skip(1) {
-                for protection in policies.protections(ancestor, domain, &rules) {
-                    protection.add_heir(heir, &rules);
-                }
-            }
-        }
-        policies
-    }
-
-    /// Adds a live disk, as the owner of its data and as one of its domain's.
-    pub(crate) fn add(&mut self, disk: VirtualDiskId, rules: &Rules, domain: Option<DomainId>) {
-        for protection in self.protections(disk, domain, rules) {
-            protection.add_owner(rules);
-        }
-    }
-
-    /// Those of `disk` and of its domain, for a reader with these rules.
-    fn protections(
-        &mut self,
-        disk: VirtualDiskId,
-        domain: Option<DomainId>,
-        rules: &Rules,
-    ) -> impl Iterator<Item = &mut Protection> + use<'_> {
-        let new = || Protection::new(rules);
-        let shared = match domain {
-            Some(domain) => Some(self.domains.entry(domain).or_insert_with(new)),
-            None => None,
-        };
-        std::iter::once(self.disks.entry(disk).or_insert_with(new)).chain(shared)
-    }
-
-    /// The rules of a container of `disk`, which serve the disk and its clones. One with pins
-    /// serves all readers of its domain, also after its own disk is gone.
-    pub(crate) fn rules(
-        &self,
-        disk: VirtualDiskId,
-        pinned_domain: Option<DomainId>,
-    ) -> Option<Cow<'_, Rules>> {
-        let own = self.disks.get(&disk.home()).map(|own| &own.rules);
-        let Some(shared) = pinned_domain.and_then(|domain| self.domains.get(&domain)) else {
-            return own.map(Cow::Borrowed);
-        };
-        let mut rules = shared.rules.clone();
-        if let Some(own) = own.filter(|_| rules.policy.residence != Residence::Flash) {
-            rules.policy.residence = own.policy.residence;
-        }
-        Some(Cow::Owned(rules))
-    }
-
-    /// What such a container has beyond the policy of its disk.
-    pub(crate) fn kept(
-        &self,
-        disk: VirtualDiskId,
-        pinned_domain: Option<DomainId>,
-    ) -> Option<KeptCopies> {
-        let shared = pinned_domain.and_then(|domain| self.domains.get(&domain));
-        self.disks.get(&disk)?.kept(shared)
-    }
-
-    /// Whether some disk's data is to be erasure-coded.
-    pub(crate) fn has_erasure(&self) -> bool {
-        self.disks.values().any(|it| it.rules.erasure.is_some())
-    }
-
-    /// Why the data of `disk` stays as copies against its own policy.
-    pub(crate) fn why_uncoded(&self, disk: VirtualDiskId) -> Option<String> {
-        self.disks.get(&disk)?.why_uncoded()
-    }
-
-    /// The disks whose containers move between tiers.
-    pub(crate) fn tiered(&self) -> impl Iterator<Item = VirtualDiskId> + '_ {
-        let disks = self.disks.iter();
-        disks.filter_map(|(disk, protection)| protection.rules.is_tiered().then_some(*disk))
-    }
-
-    /// Whether it has every change of a policy that `state` knows of.
-    pub(crate) fn is_current(&self, state: &ClusterState) -> bool {
-        self.state_index >= state.policy_index
-    }
-}
 
 /// The newest listing, and those who wait for a newer one.
 #[derive(Default)]
@@ -164,7 +44,7 @@ impl Asked<'_> {
         let cached = service.policies.get();
         let (term, informed) = (self.replica.leadership().term, &self.front.informed_term);
         if informed.load(Ordering::Relaxed) != term
-            || !cached.disks.contains_key(&disk)
+            || !cached.knows(disk)
             || !cached.is_current(&service.directory.view().state)
         {
             let refresh = service.policies.refreshes.ask(());
@@ -177,7 +57,3 @@ impl Asked<'_> {
         known.unwrap_or_else(|| Rules::of_policy(requested))
     }
 }
-
-#[cfg(test)]
-#[path = "policies_tests.rs"]
-mod tests;

@@ -18,7 +18,7 @@ use hedgerow_protocol::{
 use tokio::sync::oneshot;
 
 use super::Failure;
-use crate::{GroupReplica, ProposeError};
+use crate::replica::{GroupReplica, ProposeError};
 
 /// Entries proposed and not yet applied: enough to keep a disk and the network busy, few enough
 /// that commands gather while they are.

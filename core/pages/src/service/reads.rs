@@ -10,7 +10,8 @@ use hedgerow_env::mutants::{Mutant, active};
 use tokio::sync::oneshot;
 
 use super::Failure;
-use crate::{GroupReplica, ProposeError, StateError, View};
+use crate::replica::{GroupReplica, ProposeError};
+use crate::state::{StateError, View};
 
 /// Reads that may wait for the next round; beyond it callers are told that the group is busy.
 const WAITING_READS: usize = 4096;

@@ -23,7 +23,7 @@ use super::rows::{BlobRow, ContainerRow, FeedRow, FloorRow, Listed};
 use super::split::ShardRow;
 use super::tables;
 use crate::fields::after_prefix;
-use crate::{Pair, StateError, Update, View};
+use crate::state::{Pair, StateError, Update, View};
 
 /// Blobs that one step of a sweep looks at: a step costs about as much as a large commit.
 pub(super) const SWEEP_STEP_BLOBS: usize = 512;

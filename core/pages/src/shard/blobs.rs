@@ -16,7 +16,7 @@ use super::query::FULL_LISTING;
 use super::rows::{CollectedRow, ContainerRow, FloorRow, StoreRow};
 use super::tables::{self, highest_writer, standing_fence};
 use crate::fields::after_prefix;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Rows that a store's collected feed may hold: about a day of one store's deletions. A store that
 /// is further behind is told to check every name that it holds.

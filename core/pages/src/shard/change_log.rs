@@ -13,7 +13,7 @@ use hedgerow_protocol::ShardRange;
 use super::keys::{self, Home};
 use super::moving;
 use crate::fields::{Put, Take};
-use crate::{Pair, StateError, Update, View};
+use crate::state::{Pair, StateError, Update, View};
 
 /// The keys that one log entry changes of what moves.
 pub(super) struct Changes {

@@ -10,7 +10,7 @@ use super::moving::Own;
 use super::rows::{ContainerRow, MemberRow};
 use super::tables::walk;
 use crate::fields::after_prefix;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Container rows summed for one answer: a few milliseconds in which the replica applies nothing.
 const COPIES_PAGE_ROWS: usize = 4096;

@@ -23,7 +23,7 @@ use super::split::Stage;
 use super::usage::BlobUsage;
 use super::{ShardMachine, keys, tables};
 use crate::fields::{Put, Take};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Rows that one COUNT takes in: as much work as a large commit.
 const STEP_ROWS: usize = 2048;
@@ -316,7 +316,7 @@ pub(crate) fn size(view: &dyn View) -> Result<ShardReply, StateError> {
 /// One sentence for each counter, and each row of the index of history, that differs from a recount.
 pub(super) fn violations(view: &dyn View) -> Result<Vec<String>, StateError> {
     let (own, cursor) = (Own::of(view)?, cursor(view)?);
-    let is_own = |(key, value): &crate::Pair| {
+    let is_own = |(key, value): &crate::state::Pair| {
         let home = super::moving::home_of(key, value)?;
         Ok(home.is_some_and(|(family, index)| own.has_index(family, index)))
     };

@@ -15,8 +15,8 @@ use super::grains::{GrainCounts, Span};
 use super::keys;
 use super::map::Entry;
 use super::rows::{BlobRow, ContainerRow};
-use crate::StateError;
 use crate::fields::{Put, Take};
+use crate::state::StateError;
 
 /// Sums over blobs whose grains are counted. In a container's row the default takes no bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

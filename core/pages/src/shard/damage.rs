@@ -24,7 +24,7 @@ use super::rows::{BlobRow, ContainerRow};
 use super::staging::Staging;
 use super::{ShardMachine, keys, tables};
 use crate::fields::{Put, after_prefix};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Rows that one page looks at.
 const PAGE_ROWS: usize = 4096;

@@ -5,7 +5,7 @@
 use hedgerow_env::StoreId;
 
 use super::keys;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Those of `stores` whose feed has an entry at `position` or later.
 pub(crate) fn with_entries_from(

@@ -16,7 +16,7 @@ use super::keys;
 use super::rows::{ContainerRow, Fence, FloorRow};
 use super::staging::check_recovered;
 use super::tables::{highest_writer, standing_fence, walk};
-use crate::StateError;
+use crate::state::StateError;
 
 /// Most writers admitted to one disk: one for each proxy of a large clustered file system.
 pub(super) const WRITERS_MAX: usize = 256;

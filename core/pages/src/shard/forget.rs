@@ -11,7 +11,7 @@ use super::keys;
 use super::rows::FeedRow;
 use super::split::Stage;
 use super::tables;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Rows of each feed that one step looks at: as much work as a large commit.
 const FORGET_STEP_ROWS: usize = 512;

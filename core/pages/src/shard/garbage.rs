@@ -18,7 +18,7 @@ use super::rows::{BlobRow, ContainerRow};
 use super::split::{self, Stage};
 use super::{keys, tables};
 use crate::fields::after_prefix;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Rows read for one answer: a few milliseconds in which the replica applies nothing.
 pub const GARBAGE_PAGE_ROWS: usize = 4096;

@@ -16,7 +16,7 @@ use super::map::Entry;
 use super::moving::Own;
 use super::rows::{BlobRow, ContainerRow};
 use super::tables::walk;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// The count of each live grain, by its number.
 type Counts = BTreeMap<u32, u64>;

@@ -14,8 +14,8 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{GRAIN_BLOCKS, GrainMask, GrainSet, UNIT_GRAINS_MAX};
 
 use self::runs::{Run, Runs};
-use crate::StateError;
 use crate::fields::{Put, Take};
+use crate::state::StateError;
 
 const IS_COMPRESSED: u8 = 1;
 const IS_TRIMMED: u8 = 2;

@@ -12,7 +12,7 @@ use super::marks::Marks;
 use super::rows::PlacementRow;
 use super::split::ShardRow;
 use super::{keys, rows, tables};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 pub use super::dedup::audit::{Shared, shared};
 pub use super::history::audit::{Kept, audit, history, retentions};

@@ -41,8 +41,8 @@ use hedgerow_env::{
 };
 
 use super::map::LayerAt;
-use crate::StateError;
 use crate::fields::{Put, Take};
+use crate::state::StateError;
 
 /// Declares each table with its [`Home`], so that a split cannot leave a new table behind.
 macro_rules! tables {

@@ -20,7 +20,7 @@ use super::map::{Entry, LayerAt};
 use super::rows::{BlobRow, MemberRow, PlacementRow};
 use super::{keys, tables};
 use crate::fields::{Put, after_prefix};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Rows that one step looks at: if all of them are lost, as much work as a large commit.
 const STEP_ROWS: usize = 512;

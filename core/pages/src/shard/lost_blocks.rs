@@ -13,7 +13,7 @@ use super::history::row::{self, DATA_CLASS, HistoryRow};
 use super::map::{self, Entry, LayerAt};
 use super::rows::ContainerRow;
 use super::{keys, loss, tables};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// The lost blocks that the disk of `container` wrote there. Adds the rows that it reads to `work`.
 pub(super) fn count(

@@ -10,8 +10,7 @@ use super::{
     relocate, split, staging,
 };
 use crate::fields::{Put, Take};
-use crate::state::check_level;
-use crate::{Machine, StateError, Update, View};
+use crate::state::{Machine, StateError, Update, View, check_level};
 
 /// The state machine of a shard group.
 #[derive(Debug, Clone, Copy, Default)]

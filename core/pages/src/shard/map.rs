@@ -18,7 +18,7 @@ use super::history::row::HistoryRow;
 use super::history::{changes, retention};
 use super::keys::{self, HoleKey};
 use crate::fields::{Put, Short, Take};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// The bytes of a blob's name, and of the value of an entry that has one.
 const NAME_BYTES: usize = 36;

@@ -9,8 +9,8 @@ use hedgerow_env::Sequence;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{AttemptEnd, MARKS_MAX};
 
-use crate::StateError;
 use crate::fields::{Put, Take};
+use crate::state::StateError;
 
 /// L, and how the sequences above it ended.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

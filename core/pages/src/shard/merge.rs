@@ -19,7 +19,7 @@ use super::map::{self, Entry, LayerAt};
 use super::query::{SPARSE_STEP_ROWS, view_of};
 use super::relocate::{apply_once, change_map, check_shape};
 use super::tables::{self, standing_fence};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// The blocks of a full blob. Groups end at multiples of it, as large writes and reads do.
 const WINDOW_BLOCKS: u32 = BLOB_BYTES_MAX / 512;

@@ -14,7 +14,7 @@ use super::rows::{CollectedRow, FeedRow};
 use super::split::{PAGE_BYTES, ShardRow, Stage};
 use super::{change_log, tables};
 use crate::fields::Take;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Rows that one page looks at, whosever they are.
 const PAGE_LOOKS: usize = 4096;
@@ -197,7 +197,7 @@ impl Own {
         &self,
         view: &dyn View,
         store: StoreId,
-    ) -> Result<Option<crate::Pair>, StateError> {
+    ) -> Result<Option<crate::state::Pair>, StateError> {
         let mut found = None;
         tables::walk(view, &keys::sweeps_of(store), None, |(key, value)| {
             if self.has_row(key, value)? {

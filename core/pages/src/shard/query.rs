@@ -24,7 +24,7 @@ use super::moving::Own;
 use super::rows::{BlobRow, CollectedRow, ContainerRow, FeedRow, PlacementRow};
 use super::tables::{self, standing_fence, walk};
 use crate::fields::after_prefix;
-use crate::{Pair, StateError, View};
+use crate::state::{Pair, StateError, View};
 
 /// Most blocks in one look-up: 64 MiB. Its answer stays within one message, whatever is mapped.
 pub const LOOKUP_BLOCKS_MAX: u32 = 1 << 17;

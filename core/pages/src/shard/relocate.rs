@@ -23,7 +23,7 @@ use super::fence::{check_admitted, check_not_deleted};
 use super::grains::Span;
 use super::map::{Entry, LayerAt, replace_parts};
 use super::tables::{self, standing_fence};
-use crate::StateError;
+use crate::state::StateError;
 
 /// Blocks of the largest unit.
 const UNIT_BLOCKS_MAX: u32 = UNIT_BYTES_MAX / 512;

@@ -15,8 +15,8 @@ use super::dedup::rows::{Indexed, SharingRow};
 use super::grains::GrainCounts;
 use super::keys::Position;
 use super::staging::Staging;
-use crate::StateError;
 use crate::fields::{Put, Take};
+use crate::state::StateError;
 
 /// Set beside a container's *fenced* and a blob's count of holders when fields of deduplication
 /// follow. Only commands of feature level 8 set it.

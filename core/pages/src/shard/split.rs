@@ -15,8 +15,7 @@ use super::attempt::malformed;
 use super::rows::StoreRow;
 use super::{ShardMachine, change_log, keys, moving, tables};
 use crate::fields::{Put, Take};
-use crate::state::check_level;
-use crate::{Pair, StateError, View};
+use crate::state::{Pair, StateError, View, check_level};
 
 /// Rows that one CLEAR looks at: as much work as a large commit.
 const CLEAR_STEP_ROWS: usize = 1024;

@@ -23,8 +23,8 @@ use super::fence::{admits_compactor, check_admitted, check_not_deleted};
 use super::rows::{ContainerRow, MemberRow};
 use super::tables::standing_fence;
 use super::{commit, keys};
-use crate::StateError;
 use crate::fields::{Put, Take};
+use crate::state::StateError;
 
 /// The newest range of a container: the end of its row, from feature level 7 on.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use super::tables::{self, standing_fence};
 use super::work::{Cursor, page};
 use super::{ShardMachine, keys, lost_blocks, query, split};
 use crate::reconcile::{Census, Container, Member, OpenLog, Step, Walk};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Containers of one step.
 const STEP_CONTAINERS: usize = 1024;

@@ -8,7 +8,7 @@ use super::marks::Marks;
 use super::rows::{BlobRow, ContainerRow, Fence, FloorRow, PlacementRow, RetiringRow, StoreRow};
 use super::split::ShardRow;
 use crate::fields::after_prefix;
-use crate::{Pair, StateError, View};
+use crate::state::{Pair, StateError, View};
 
 /// Rows read at once by jobs that walk a table: bounds their memory, not their work.
 pub(super) const PAGE_ROWS: usize = 1024;

@@ -10,7 +10,7 @@ use super::moving::Own;
 use super::rows::{BlobRow, ContainerRow};
 use super::tables::walk;
 use crate::fields::after_prefix;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Blob rows summed for one answer: a few milliseconds in which the replica applies nothing.
 pub const USAGE_PAGE_ROWS: usize = 8192;

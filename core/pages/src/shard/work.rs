@@ -13,7 +13,7 @@ use super::keys;
 use super::moving::Own;
 use super::tables;
 use crate::fields::after_prefix;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Rows that one call looks at.
 const STEP_ROWS: usize = 4096;
@@ -26,7 +26,7 @@ pub(super) fn page(
     table: u8,
     cursor: &mut Cursor,
     limit: usize,
-) -> Result<Vec<crate::Pair>, StateError> {
+) -> Result<Vec<crate::state::Pair>, StateError> {
     let prefix = keys::kind(table);
     let from = if cursor.is_empty() { &prefix } else { &*cursor };
     let rows = view.scan(from, &after_prefix(&prefix), limit)?;

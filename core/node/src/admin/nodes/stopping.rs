@@ -9,8 +9,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_env::NodeId;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_pages::placement::{is_redundant, is_spread};
 use hedgerow_pages::root::absence::{self, stop_refusal};
-use hedgerow_pages::root::stop_check::{StopCheck, StopObstacle, is_redundant, is_spread};
+use hedgerow_pages::root::stop_check::{StopCheck, StopObstacle};
 use hedgerow_protocol::{
     ClusterView, DiskEntry, DiskRecord, HealthReport, Liveness, NodeRecord, NodeRequest,
     PlacementRule, ReplicationReport, Topology,

@@ -19,7 +19,7 @@ use hedgerow_protocol::{ClusterView, RootCommand, Verdict, VerdictChange};
 use super::Drivers;
 use crate::root::{query, verdicts};
 use crate::service::read_local;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 use judge::{Judge, Observed};
 
 /// Verdicts in one proposal: well below the limit of a request.

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use hedgerow_disk::{Checked, Finding, sorted, verified};
 
 use super::StateStore;
-use crate::StateError;
 use crate::raft::engine::Engine;
 use crate::raft::rows::Present;
 use crate::raft::runs::{Failures, Runs};
 use crate::raft::transfer::pairs_after;
+use crate::state::StateError;
 
 /// How far a pass over one store has come.
 #[derive(Default)]

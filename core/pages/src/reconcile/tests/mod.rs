@@ -29,8 +29,7 @@ use hedgerow_protocol::{
 
 use super::{Cluster, FillLevels, Heat, StuckFills, Walk};
 use crate::MemoryState;
-use crate::placement::{Rules, Stores, place_among};
-use crate::service::Policies;
+use crate::placement::{Policies, Rules, Stores, place_among};
 use crate::shard::{ShardMachine, inspect, query, survey, work};
 
 const DISK: VirtualDiskId = VirtualDiskId(1);

@@ -15,7 +15,7 @@ use super::row::Row;
 use crate::fields::Put;
 use crate::root::tables::{self, Stop, refusal};
 use crate::root::{disks, keys, options, snapshots};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const UNLOCKED: u8 = 146;
 

@@ -12,7 +12,7 @@ use crate::fields::Take;
 use crate::root::keys::{self, Counter};
 use crate::root::tenancy::quota;
 use crate::root::{options, tables};
-use crate::{StateError, Update};
+use crate::state::{StateError, Update};
 
 /// Takes in the fields of a point, if the disk is a bucket. A peer's malformed field is ignored.
 pub(in crate::root) fn follow(

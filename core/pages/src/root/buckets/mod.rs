@@ -25,7 +25,7 @@ use self::row::{Row, Totals};
 use super::tables::{self, Stop, invalid, refusal};
 use super::tenancy::quota;
 use super::{disks, options, snapshots};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 pub(super) fn apply(
     state: &mut dyn Update,

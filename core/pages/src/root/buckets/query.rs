@@ -10,7 +10,7 @@ use hedgerow_protocol::{
 use super::row::{self, Row};
 use crate::fields::after_prefix;
 use crate::root::{options, query, tables};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Rows read at once while a page is filled.
 const SCAN_ROWS: usize = 1024;

@@ -7,7 +7,7 @@ use hedgerow_protocol::{
 };
 
 use crate::fields::{Put, Take};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const BUCKET: u8 = 80;
 const TRASHED_BUCKET: u8 = 183;

@@ -14,7 +14,7 @@ use hedgerow_protocol::{
 use super::{list, read, require, waiting_suffix};
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::{disks, keys, leases, options, snapshots};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// A proxy repeats a write of unknown outcome if the generation has risen by at most three.
 const FENCE_RISES: u64 = 4;

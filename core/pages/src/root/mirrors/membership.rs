@@ -14,10 +14,10 @@ use hedgerow_protocol::{
 };
 
 use super::{members, require, roles, shapes};
-use crate::Update;
 use crate::root::snapshots::{self, points, revert};
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::{disks, options};
+use crate::state::Update;
 
 fn require_follower(mirror: &MirrorRecord) -> Result<(), Stop> {
     let is_following = mirror.role == Secondary(None) && !mirror.is_recovered;

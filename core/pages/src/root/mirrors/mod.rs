@@ -26,7 +26,7 @@ use super::snapshots::points;
 use super::tables::{self, Stop, invalid, refusal};
 use super::{disks, options, records, trash};
 use crate::fields::Put;
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const MIRROR: u8 = 170;
 const DELETED: u8 = 171;

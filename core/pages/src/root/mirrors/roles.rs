@@ -12,11 +12,11 @@ use hedgerow_protocol::{
 };
 
 use super::{list, members, membership, remove, require, shapes, write};
-use crate::Update;
 use crate::root::snapshots::{points, revert};
 use crate::root::tables::{Stop, invalid, refusal};
 use crate::root::tenancy::quota;
 use crate::root::{clients, disks, guards, keys};
+use crate::state::Update;
 
 fn set_role(
     state: &mut dyn Update,

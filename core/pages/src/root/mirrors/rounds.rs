@@ -17,7 +17,7 @@ use crate::root::guards::{self, ForbiddenShrink};
 use crate::root::snapshots::{points, revert};
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::tenancy::quota;
-use crate::{Update, View};
+use crate::state::{Update, View};
 
 /// `Observe`.
 pub(super) fn observe(

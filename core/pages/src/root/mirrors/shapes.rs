@@ -5,9 +5,9 @@
 
 use hedgerow_protocol::{DiskRecord, MemberShape, SnapshotRecord};
 
-use crate::Update;
 use crate::root::tables::Stop;
 use crate::root::{buckets, shares};
+use crate::state::Update;
 
 /// Takes the size, totals, stamps and epoch of the point that a round is about to copy.
 pub(super) fn follow(

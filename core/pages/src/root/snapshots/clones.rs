@@ -15,7 +15,7 @@ use super::{delete, heirs, keys, live_disk, live_snapshot, owned_snapshot, recla
 use crate::root::tables::{self, Stop, invalid};
 use crate::root::tenancy::quota;
 use crate::root::{RootMachine, buckets, disks, domains, erasure, options, shares, tenancy};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// A new clone with so many ancestors is flattened unasked. That leaves time before the limit, and
 /// spares the many clones of an image that is only a few generations old.

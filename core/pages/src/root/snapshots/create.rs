@@ -17,7 +17,7 @@ use super::{clones, keys, live_disk, quota, schedule, snapshots_outcome};
 use crate::root::keys::{Counter, PENDING_FLOOR, cut};
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::{buckets, disks, shares, tenancy};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const NOT_QUIESCENT: RootOutcome = RootOutcome::Snapshots(SnapshotOutcome::NotQuiescent);
 

@@ -18,7 +18,7 @@ use super::{keys, live_snapshot, owned_snapshot, reclaim, snapshots_outcome};
 use crate::fields::after_prefix;
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::tenancy::check_owner;
-use crate::{Pair, StateError, Update, View};
+use crate::state::{Pair, StateError, Update, View};
 
 /// Snapshots that one `Expire` deletes: some ten rows each, and all are in its answer.
 const EXPIRE_STEP: usize = 64;

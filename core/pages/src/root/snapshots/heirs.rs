@@ -11,7 +11,7 @@ use hedgerow_protocol::{DiskRecord, LEVEL_GUARDS};
 
 use super::{keys, live_disk, rows};
 use crate::root::{options, status, tables};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Clones of a parent that are compared with one that comes or goes. Most clones of a template are
 /// alike, and missing a match costs only a fetch.

@@ -29,8 +29,8 @@
 use hedgerow_env::{FamilyId, TenantId, VirtualDiskId, WallTime, WriterId};
 use hedgerow_protocol::SnapshotId;
 
-use crate::StateError;
 use crate::fields::{Put, Take};
+use crate::state::StateError;
 
 pub(super) const SNAPSHOT: u8 = 60;
 pub(super) const EXPIRY: u8 = 63;

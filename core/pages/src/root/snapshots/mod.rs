@@ -39,7 +39,7 @@ pub(super) use self::reclaim::prune_all;
 pub use self::schedule::scheduled_name;
 use super::tables::{self, Stop, refusal};
 use super::tenancy::check_owner;
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 pub(super) fn apply(
     state: &mut dyn Update,

@@ -11,7 +11,7 @@ use hedgerow_protocol::{
 use super::create::{self, Taker};
 use super::{delete, keys, live_snapshot, owned_snapshot, reclaim, rows};
 use crate::root::tables::{self, Stop, invalid, refusal};
-use crate::{Update, View};
+use crate::state::{Update, View};
 
 const DIVERGED_PREFIX: &str = "diverged-";
 

@@ -13,7 +13,7 @@ use super::rows::{self, Summary};
 use super::{clones, keys, live_disk, live_snapshot, quota, reclaim, schedule, work};
 use crate::root::listing::{self, LIST_BYTES_MAX};
 use crate::root::{options, query, tables, trash};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Clones of one answer to `Flattens`, each with up to 2 KiB of record and chain.
 const FLATTENS_MAX: usize = 1000;

@@ -19,7 +19,7 @@ use crate::fields::{Put, Take};
 use crate::root::tables::{self, Stop, refusal};
 use crate::root::tenancy::quota;
 use crate::root::{self, buckets};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Most snapshots that one command reads to begin counting them. The root applies nothing else
 /// meanwhile, so this has to stay far below a lease.

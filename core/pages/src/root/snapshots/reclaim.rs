@@ -16,7 +16,7 @@ use crate::fields::after_prefix;
 use crate::root::keys::{Counter, counter, pending};
 use crate::root::tables::{self, Stop};
 use crate::root::{disks, leases, status};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Snapshots of a deleted disk that one command removes: about as many rows as a step of a drop.
 const SWEEP_STEP: usize = 128;
@@ -163,7 +163,7 @@ fn begin_prune(state: &mut dyn Update, record: &DiskRecord) -> Result<(), StateE
 fn gap_around(view: &dyn View, id: SnapshotId, end: WriterId) -> Result<WriterGap, StateError> {
     let all = keys::of_disk(keys::SNAPSHOT, id.disk);
     let key = keys::of_snapshot(keys::SNAPSHOT, id);
-    let watermark = |row: Option<crate::Pair>, otherwise| match row {
+    let watermark = |row: Option<crate::state::Pair>, otherwise| match row {
         Some((key, _)) => keys::snapshot_in(&key).map(|id| id.watermark),
         None => Ok(otherwise),
     };

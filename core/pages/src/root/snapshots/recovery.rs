@@ -13,7 +13,7 @@ use super::{delete, keys};
 use crate::fields::{Put, Take};
 use crate::root::tables::{self, Stop};
 use crate::shard::recovery::FinishedRevert;
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// More reverts than a disk has between two backups of the metadata.
 const REVERTS_MAX: usize = 32;

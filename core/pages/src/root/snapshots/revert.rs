@@ -16,7 +16,7 @@ use crate::root::keys::{Counter, PENDING_FLOOR, cut, pending};
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::tenancy::{check_owner, quota};
 use crate::root::{buckets, clients, disks, mirrors, options, shares};
-use crate::{Update, View};
+use crate::state::{Update, View};
 
 /// A proxy repeats a write of unknown outcome if the generation rose by at most three between its
 /// attachments. With the release before it and the attach after it, a revert must exceed that.

@@ -8,7 +8,7 @@ use hedgerow_protocol::{
 use super::keys;
 use crate::fields::{Put, Take, after_prefix};
 use crate::root::tables;
-use crate::{Pair, StateError, Update, View};
+use crate::state::{Pair, StateError, Update, View};
 
 /// The state of a disk that has or has had a snapshot, a parent or a schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

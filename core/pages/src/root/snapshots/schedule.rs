@@ -10,7 +10,7 @@ use super::rows::{self, Summary, Timer};
 use super::{delete, keys, live_disk};
 use crate::root::tables::{self, Stop, invalid};
 use crate::root::{self, disks, options, tenancy};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Disks of one answer: at most 2 MiB.
 const DUE_MAX: usize = 1000;

@@ -9,7 +9,7 @@ use super::rows::{self, Prune, Revert};
 use super::{clones, keys};
 use crate::root::keys::{pending, pending_of_key};
 use crate::root::tables;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Prunes, and reverts, of one answer to `ShardWork`: each takes up to 24 KiB.
 const ANSWER_MAX: usize = 128;

@@ -9,7 +9,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{DiskTenancy, LEVEL_GUARDS, NewDisk, SettingsRow, TAG_OPEN_ON_PURPOSE};
 
 use crate::root::{keys, tables};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// The owner, class and rules that `new` gets if it is requested with `wanted`.
 pub(super) fn tenancy_of_new(

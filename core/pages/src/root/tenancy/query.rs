@@ -14,7 +14,7 @@ use hedgerow_protocol::{
 use super::{quota, tenants};
 use crate::fields::after_prefix;
 use crate::root::{keys, listing, query, snapshots, tables};
-use crate::{Pair, StateError, View};
+use crate::state::{Pair, StateError, View};
 
 pub(in crate::root) fn answer(
     view: &dyn View,

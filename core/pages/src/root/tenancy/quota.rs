@@ -14,7 +14,7 @@ use crate::fields::{Put, Take};
 use crate::root::listing::{self, DISKS_MAX, LIST_BYTES_MAX};
 use crate::root::tables::{self, Stop, refusal};
 use crate::root::{buckets, keys, shares, snapshots, trash};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const NO_TENANT: TenantId = TenantId(0);
 /// Most disks of one tenant, so that it cannot keep the others from creating any.

@@ -12,7 +12,7 @@ use hedgerow_protocol::{
 use super::{check_guards_level, quota};
 use crate::root::tables::{self, Stop, invalid, refusal};
 use crate::root::{keys, snapshots, trash};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 pub(super) fn read(view: &dyn View, tenant: TenantId) -> Result<Option<TenantRecord>, StateError> {
     tables::read(view, &keys::tenant(tenant))

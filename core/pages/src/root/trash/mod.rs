@@ -26,7 +26,7 @@ use super::snapshots::{self, clones};
 use super::tables::{self, Stop, invalid, refusal};
 use super::tenancy::{check_owner, quota};
 use super::{buckets, clients, disks, keys, leases, listing, options, shares, status};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// A proxy repeats a write of unknown outcome if the generation rose by at most three between its
 /// attachments. With the deletion before it and the attach after it, an undelete must exceed that.

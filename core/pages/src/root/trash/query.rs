@@ -16,7 +16,7 @@ use crate::root::listing::LIST_BYTES_MAX;
 use crate::root::tables::{self, Stop, refusal};
 use crate::root::tenancy::{self, quota};
 use crate::root::{buckets, cluster, domains, options, query, shares, snapshots};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// The rows of the disks in the trash may take so much, which is about 10,000 disks. With those of
 /// the retained disks they then fit one message.

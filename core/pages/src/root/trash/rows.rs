@@ -13,7 +13,7 @@ use hedgerow_protocol::{TrashId, TrashRecord, encode};
 
 use crate::fields::{Put, Take, after_prefix};
 use crate::root::tables;
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 const ENTRY: u8 = 180;
 const TOTALS: u8 = 181;

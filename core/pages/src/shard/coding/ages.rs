@@ -4,10 +4,10 @@
 
 use hedgerow_protocol::{Age, ShardOutcome};
 
-use crate::StateError;
 use crate::fields::{Put, Take};
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::keys::Position;
+use crate::state::StateError;
 
 /// The last two AGE commands of a container. In its row the default takes no bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -9,7 +9,7 @@ mod selection;
 use hedgerow_protocol::{HistoryCommand, ShardCommand, ShardRefusal};
 
 pub(super) use self::ages::{Ages, age};
-pub(crate) use self::plan::{CodingPlan, GROWTH_PERCENT_MAX};
+pub(crate) use self::plan::CodingPlan;
 pub(crate) use self::selection::rows;
 use super::attempt::malformed;
 

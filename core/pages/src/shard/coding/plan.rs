@@ -10,12 +10,11 @@ use hedgerow_env::{BlobName, ClusterTime, ContainerId, Knob};
 use hedgerow_protocol::{Age, CodingJob, CodingJobs, Erasure, ShardCommand};
 
 use crate::fields::after_prefix;
-use crate::placement::{Rules, Stores, stripes};
-use crate::service::Policies;
+use crate::placement::{GROWTH_PERCENT_MAX, Policies, Rules, Stores, stripes};
 use crate::shard::moving::Own;
 use crate::shard::rows::ContainerRow;
 use crate::shard::{keys, tables};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Container rows for one answer: a few milliseconds in which the replica applies nothing.
 const PAGE_ROWS: usize = 1024;
@@ -23,8 +22,6 @@ const PAGE_ROWS: usize = 1024;
 const EARLY_PERCENT: u8 = 85;
 /// That needs enough of them for a whole blob.
 const EARLY_BYTES_MIN: u64 = 1 << 20;
-/// Coded data changes its form only below this fill level.
-pub(crate) const GROWTH_PERCENT_MAX: u8 = 90;
 
 /// Coded data is rewritten once no more than this is live. Stores cannot drop any of it by themselves, so
 /// these shares are higher than those for copies.

@@ -10,7 +10,7 @@ use hedgerow_protocol::MemberState;
 use crate::shard::place::Proposal;
 use crate::shard::rows::{BlobRow, ContainerRow, PlacementRow};
 use crate::shard::{keys, tables};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Returns the rule that the proposed positions break.
 pub(in crate::shard) fn check(

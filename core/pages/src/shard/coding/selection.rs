@@ -12,7 +12,7 @@ use crate::shard::keys::Position;
 use crate::shard::map::Entry;
 use crate::shard::rows::BlobRow;
 use crate::shard::tables;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// A coded blob below 128 KiB has much padding and many headers for its size.
 const SMALL_BLOCKS: u32 = 256;

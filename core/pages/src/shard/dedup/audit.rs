@@ -13,7 +13,7 @@ use crate::shard::keys;
 use crate::shard::moving::{Own, home_of};
 use crate::shard::rows::{BlobRow, ContainerRow};
 use crate::shard::tables::walk;
-use crate::{Pair, StateError, View};
+use crate::state::{Pair, StateError, View};
 
 /// What one or more shards keep for deduplication.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

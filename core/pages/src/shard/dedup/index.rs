@@ -8,11 +8,11 @@ use hedgerow_env::BlobName;
 use hedgerow_protocol::{DomainId, HookChange, IndexBlob, encode};
 
 use super::rows::{self, HookRow, Indexed, QueuedHooks, key_of_name};
-use crate::StateError;
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
 use crate::shard::grains::GrainCounts;
 use crate::shard::{keys, tables};
+use crate::state::StateError;
 
 /// INDEX.
 pub(super) fn add(apply: &mut Apply<'_>, blobs: &[IndexBlob]) -> Result<(), Stop> {

@@ -9,13 +9,13 @@ use hedgerow_protocol::{BlobGrains, GrainSet, Pin, PinBlobs, ShardOutcome};
 
 use super::query::locate;
 use super::rows::{self, key_at_blob};
-use crate::StateError;
 use crate::fields::Put;
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::{check_sequence, malformed};
 use crate::shard::counting::Tally;
 use crate::shard::grains::{GrainCounts, decode_set, encode_set};
 use crate::shard::{drop, keys, tables};
+use crate::state::StateError;
 
 /// PIN, of whole blobs or of these `grains` of each.
 pub(in crate::shard) fn pin(

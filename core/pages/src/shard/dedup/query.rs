@@ -17,7 +17,7 @@ use crate::shard::moving::Own;
 use crate::shard::query::lacking;
 use crate::shard::rows::ContainerRow;
 use crate::shard::{keys, tables};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Container rows read for one answer: a few milliseconds in which the replica applies nothing.
 const ORPHAN_PAGE_ROWS: usize = 4096;

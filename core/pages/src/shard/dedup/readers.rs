@@ -11,7 +11,7 @@ use super::rows::{key_of_name, pin_of_key};
 use crate::shard::grains::decode_set;
 use crate::shard::moving::Own;
 use crate::shard::{keys, tables};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Pins that one request looks at.
 const PINS_MAX: usize = 1 << 16;

@@ -17,7 +17,7 @@ use crate::shard::garbage::{GARBAGE_PAGE_ROWS, is_clean, threshold};
 use crate::shard::moving::Own;
 use crate::shard::rows::{BlobRow, ContainerRow};
 use crate::shard::{keys, tables};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// RECALL.
 pub(super) fn mark(apply: &mut Apply<'_>, recalls: &[Recall]) -> Result<(), StateError> {

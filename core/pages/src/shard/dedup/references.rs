@@ -19,7 +19,7 @@ use crate::shard::counting::blocks_of;
 use crate::shard::grains::{GrainCounts, Span, encode_set};
 use crate::shard::keys;
 use crate::shard::tables::{self, highest_writer, standing_fence};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// The row that counts the blocks of an entry with data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

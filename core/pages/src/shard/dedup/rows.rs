@@ -3,9 +3,9 @@
 use hedgerow_env::{BlobName, Sequence, WriterId};
 use hedgerow_protocol::{DomainId, Hook, Manifest, Pin, decode};
 
-use crate::StateError;
 use crate::fields::{Put, Take};
 use crate::shard::keys;
+use crate::state::StateError;
 
 pub(in crate::shard) fn put_name(put: Put, name: BlobName) -> Put {
     put.container(name.container)

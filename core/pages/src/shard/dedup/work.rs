@@ -11,7 +11,7 @@ use crate::shard::grains::decode_set;
 use crate::shard::keys;
 use crate::shard::moving::Own;
 use crate::shard::work::{Cursor, page};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// A page of the hook queue ends with the blob at which it has so many hooks: 256 full blobs.
 const PAGE_HOOKS: usize = 4096;

@@ -7,8 +7,8 @@ use std::ops::Range;
 use hedgerow_protocol::UNIT_GRAINS_MAX;
 
 use super::Grain;
-use crate::StateError;
 use crate::fields::{Put, Take};
+use crate::state::StateError;
 
 /// The bytes of a run whose numbers are all small.
 const SHORT_RUN_BYTES: usize = 3;

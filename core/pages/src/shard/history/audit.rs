@@ -15,7 +15,7 @@ use crate::shard::moving::Own;
 use crate::shard::rows::BlobRow;
 use crate::shard::tables::walk;
 use crate::shard::{counters, dedup, grain_audit, keys, partition};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// A history row. The snapshot at T sees it if `writer < T <= overwriter`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

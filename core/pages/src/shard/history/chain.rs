@@ -11,7 +11,7 @@ use super::row::{self, DATA_CLASS, SPANS};
 use crate::fields::after_prefix;
 use crate::shard::attempt::malformed;
 use crate::shard::map::{self, Entry, LayerAt};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// A part of an entry or of a history row that a chain sees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

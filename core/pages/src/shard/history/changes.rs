@@ -15,7 +15,7 @@ use crate::fields::{Put, Take};
 use crate::shard::apply::Apply;
 use crate::shard::map::{Entry, LayerAt};
 use crate::shard::{ShardMachine, keys};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Slices in a leaf, and leaves in an inner row.
 const FAN_OUT: u32 = u64::BITS;

@@ -9,7 +9,7 @@ use crate::fields::after_prefix;
 use crate::shard::apply::Stop;
 use crate::shard::attempt::malformed;
 use crate::shard::keys;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Most disks of one question: those of two chains.
 const DISKS_MAX: usize = 2 * CHAIN_LAYERS_MAX;

@@ -10,7 +10,7 @@ use hedgerow_protocol::{ChangedBlocks, LayerView, MapTarget};
 use super::chain::{self, Seen};
 use super::changes::Changed;
 use crate::shard::map::Entry;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// The limit of each of a page's two look-ups: a few milliseconds in which the replica applies
 /// nothing.

@@ -5,10 +5,10 @@
 
 use hedgerow_env::WriterId;
 
-use crate::StateError;
 use crate::fields::{Put, Take};
 use crate::shard::keys;
 use crate::shard::map::LayerAt;
+use crate::state::StateError;
 
 /// Family, index and layer, which follow the table in the keys of history and of this index.
 const LAYER_BYTES: usize = 20;

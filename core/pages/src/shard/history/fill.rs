@@ -20,7 +20,7 @@ use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::query::view_of;
 use crate::shard::relocate::{Moved, apply_once, check_move, moved_part};
 use crate::shard::{ShardMachine, partition};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// The limit of a page's look-up. A page that lists something is looked up again by the next step
 /// from where its list ended, so this is only a few times what one step copies.

@@ -16,7 +16,7 @@ use crate::fields::Take;
 use crate::shard::counters::{self, Counter, Deltas};
 use crate::shard::keys;
 use crate::shard::map::{self, Entry, LayerAt};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// More lifetimes than this do not fit one answer.
 const LIFETIMES_MAX: usize = 16_384;

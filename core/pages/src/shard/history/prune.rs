@@ -12,13 +12,13 @@ use super::expiry::{self, Indexed};
 use super::row::{self, HistoryRow};
 use super::steps::{self, Budget, CHANGE_WORK, Cursor, FINISHED, Within};
 use super::{pruned, retention};
-use crate::StateError;
 use crate::fields::{Put, after_prefix};
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
 use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::partition::history as partition;
 use crate::shard::{counters, fence, keys};
+use crate::state::StateError;
 
 /// The end of a deleted disk's last gap.
 const NEVER: WriterId = WriterId(u64::MAX);

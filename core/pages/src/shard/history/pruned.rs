@@ -9,7 +9,7 @@ use hedgerow_protocol::{LEVEL_SAFE_DEFAULTS, WriterGap};
 use crate::fields::{Put, Take, after_prefix};
 use crate::shard::apply::Apply;
 use crate::shard::{keys, tables};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 fn prefix(disk: VirtualDiskId) -> Put {
     Put::new(keys::PRUNED).u64(disk.0)

@@ -12,7 +12,7 @@ use crate::shard::attempt::malformed;
 use crate::shard::fence::check_not_deleted;
 use crate::shard::query::{lookup_end, view_of};
 use crate::shard::tables;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Answers `query` from a state that reflects the log position `index`.
 ///

@@ -19,7 +19,7 @@ use crate::shard::query::{SPARSE_STEP_ROWS, view_of};
 use crate::shard::relocate::{
     Moved, Source, apply_once, check_move, move_entries, moved_part, moves_references,
 };
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 type Row = (RowPosition, Entry);
 

@@ -11,7 +11,7 @@ use crate::fields::{Put, Take};
 use crate::shard::apply::Apply;
 use crate::shard::keys;
 use crate::shard::map::Entry;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// From feature level 18 on, a row ends with the watermark of [`newest_unindexed`].
 pub(in crate::shard) fn encode(retention: Retention, unindexed: Option<WriterId>) -> Vec<u8> {

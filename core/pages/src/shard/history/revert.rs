@@ -13,13 +13,13 @@ use hedgerow_protocol::{LayerView, MapTarget, Revert, ShardOutcome, ShardRefusal
 use super::diff::{self, Difference};
 use super::steps::{self, Budget, CHANGE_WORK, Cursor, FINISHED, Within};
 use super::{chain, retention};
-use crate::StateError;
 use crate::fields::Put;
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
 use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::partition::history as partition;
 use crate::shard::{fence, staging};
+use crate::state::StateError;
 
 /// The limit of each look-up of a page: if everything differs, that is about a step's work.
 const PAGE_ROWS: usize = 256;

@@ -10,7 +10,7 @@ use crate::fields::{Put, Take, after_prefix};
 use crate::shard::apply::Apply;
 use crate::shard::keys;
 use crate::shard::map::{Entry, LayerAt};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Most blocks of a row in each span class: a look-up seeks back no further. Data lies within one
 /// unit, so only the holes of clones are longer than the first.

@@ -14,7 +14,7 @@ use super::row::{self, DATA_CLASS, HistoryRow, SPANS};
 use super::{chain, lifetimes};
 use crate::shard::dedup::references::Owner;
 use crate::shard::map::{Entry, LayerAt};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Rows of the map, and of the history, in one page: a few milliseconds in which the replica
 /// applies nothing. A page is longer where one unit's length of blocks has more versions than this.

@@ -7,10 +7,10 @@ use hedgerow_env::{ContainerId, ContainerIndex, FamilyId, Knob, VirtualDiskId};
 use hedgerow_protocol::{HistoryOutcome, ShardOutcome, ShardRefusal};
 
 use super::containers::{after, next_index};
-use crate::StateError;
 use crate::fields::Put;
 use crate::shard::apply::Apply;
 use crate::shard::attempt::malformed;
+use crate::state::StateError;
 
 /// The work of one step, counted in rows read: as much as a large commit.
 pub(in crate::shard) const STEP_WORK: usize = 4096;

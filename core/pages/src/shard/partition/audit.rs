@@ -8,7 +8,7 @@ use super::row::{self, Overwritten, Row};
 use crate::shard::keys;
 use crate::shard::moving::Own;
 use crate::shard::tables::walk;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// One version of a row. The snapshot at T sees it if `writer < T <= overwriter`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use crate::shard::fence::check_not_deleted;
 use crate::shard::history::steps::STEP_WORK;
 use crate::shard::map::LayerAt;
 use crate::shard::rows::ContainerRow;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Whether any ancestor in `chain` has rows in this partition.
 pub(in crate::shard) fn inherits(

@@ -8,12 +8,12 @@ use hedgerow_protocol::{LEVEL_GUARDS, LayerView, Revert, UNREVERTED_ROWS};
 
 use super::merge::{Merge, Merged, read_work};
 use super::row::{self, Overwritten, Row, Writing};
-use crate::StateError;
 use crate::fields::after_prefix;
 use crate::shard::apply::Apply;
 use crate::shard::history::steps::{Budget, CHANGE_WORK};
 use crate::shard::map::LayerAt;
 use crate::shard::{ShardMachine, keys, tables};
+use crate::state::StateError;
 
 pub(in crate::shard) use super::row::has_rows;
 

@@ -13,7 +13,7 @@ use super::row::{self, Overwritten, Row};
 use crate::fields::after_prefix;
 use crate::shard::map::LayerAt;
 use crate::shard::{keys, tables};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Most rows that a table is read ahead. It doubles from one after each seek, so a scan that skips
 /// much reads little in vain.

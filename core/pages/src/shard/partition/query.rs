@@ -16,7 +16,7 @@ use crate::shard::apply::Stop;
 use crate::shard::attempt::malformed;
 use crate::shard::fence::check_not_deleted;
 use crate::shard::tables::{self, standing_fence};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// The work of one page, in rows read: a few milliseconds in which the replica applies nothing.
 const SCAN_WORK: usize = 4096;

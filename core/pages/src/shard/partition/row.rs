@@ -11,7 +11,7 @@ use crate::fields::{Put, Take, after_prefix};
 use crate::shard::apply::Apply;
 use crate::shard::keys;
 use crate::shard::map::LayerAt;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Follows a zero byte of a key within a history key.
 const ESCAPED_ZERO: u8 = 0xff;

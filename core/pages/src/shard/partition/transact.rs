@@ -14,7 +14,7 @@ use crate::shard::fence::{check_admitted, check_not_deleted};
 use crate::shard::map::LayerAt;
 use crate::shard::rows::ContainerRow;
 use crate::shard::tables::standing_fence;
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// The width of one counter of [`RowChange::Add`].
 const COUNTER_BYTES: usize = size_of::<u64>();

@@ -11,12 +11,12 @@ use hedgerow_protocol::{GrainSet, MemberState, StoredFragment};
 
 use super::holders::new_member;
 use super::{Backlog, DiskRules, Found, Stores};
-use crate::StateError;
 use crate::placement::MEMBERS_MAX;
 use crate::shard::apply::Apply;
 use crate::shard::loss::is_read_quorum;
 use crate::shard::rows::{ContainerRow, MemberRow, PlacementRow};
 use crate::shard::tables;
+use crate::state::StateError;
 
 /// How many fragments of live and unmapped blobs each store has at each position.
 type Counts = BTreeMap<(StoreId, u8), u64>;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::shard::apply::Apply;
 use crate::shard::history::row::{self, HistoryRow, SPANS};
 use crate::shard::map::{self, Entry, LayerAt, Overwritten};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// Replaces the parts of rows within `range` by what `change` makes of them. Returns them as they were.
 pub(super) fn replace_parts(

@@ -20,7 +20,7 @@ use crate::shard::keys::{self, Position};
 use crate::shard::loss::{self, Missing};
 use crate::shard::rows::{BlobRow, ContainerRow, FeedRow, MemberRow, PlacementRow};
 use crate::shard::tables::PAGE_ROWS;
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// The stores of a recovery, each with its node.
 #[derive(Debug, Default)]

@@ -40,7 +40,7 @@ use super::rows::{Fence, FloorRow};
 use super::split::{ShardRow, Stage};
 use super::{ShardMachine, counters, moving, partition, tables};
 use crate::fields::{Take, after_prefix};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// The surviving copies of one container's blobs, each with the grains that it has dropped.
 pub(crate) type Copies = BTreeMap<BlobName, Vec<(StoreId, GrainSet)>>;

@@ -21,7 +21,7 @@ use crate::shard::history::row::{self, HistoryRow};
 use crate::shard::history::{chain, retention};
 use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::{keys, tables};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Blocks that a surviving header proves to be written, and whose data it does not give.
 #[derive(Debug, Clone, PartialEq, Eq)]

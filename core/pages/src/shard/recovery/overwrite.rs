@@ -12,7 +12,7 @@ use super::{DiskRules, history};
 use crate::shard::apply::Apply;
 use crate::shard::dedup::references::Owner;
 use crate::shard::map::{self, Entry, LayerAt, Overwritten};
-use crate::{StateError, View};
+use crate::state::{StateError, View};
 
 /// When an entry of the map was written, compared with an unseen write of its blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

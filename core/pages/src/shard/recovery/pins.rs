@@ -18,7 +18,7 @@ use crate::shard::grains::decode_set;
 use crate::shard::loss::Missing;
 use crate::shard::tables::PAGE_ROWS;
 use crate::shard::{keys, work};
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// A pin that is in use, with the grains that are; `None` if they are not counted.
 pub(crate) type Reference = (Pin, Option<GrainSet>);

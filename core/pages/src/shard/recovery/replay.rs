@@ -22,7 +22,7 @@ use crate::shard::history::row::HistoryRow;
 use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::rows::ContainerRow;
 use crate::shard::tables;
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Whether the write of this version has not ended, as far as the shard knows. `container` is a home.
 pub(super) fn is_unseen(

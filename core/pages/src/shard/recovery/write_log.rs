@@ -6,7 +6,7 @@ use hedgerow_protocol::{RangeId, RangeMember, StagedRange};
 use super::{DiskRules, edit};
 use crate::shard::staging::{LogState, Staging};
 use crate::shard::tables;
-use crate::{StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// What a shard knew of a log before the recovery closed its range.
 pub(crate) struct FormerLog {

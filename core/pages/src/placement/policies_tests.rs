@@ -2,7 +2,7 @@
 
 use hedgerow_env::{FamilyId, Generation, TenantId};
 use hedgerow_protocol::PlacementRule::{self, Agnostic, DataCentreAware, RackAware};
-use hedgerow_protocol::{DiskRecord, Residence};
+use hedgerow_protocol::{DiskRecord, Policy, Residence};
 
 use super::*;
 
