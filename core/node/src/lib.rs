@@ -18,6 +18,7 @@ mod error;
 mod forwarding;
 mod gateways;
 mod inspector;
+mod marker;
 mod metrics;
 mod mirroring;
 mod node;
@@ -44,7 +45,6 @@ pub use admin::pki::signer::{
     CertificateOrder, HostOrder, LocalAuthority, Signer, TrustedAuthority,
 };
 pub use bootstrap::decision::{Seed, Step, decide};
-pub use bootstrap::marker::{MARKER_FILE, MARKER_OF_JOINED};
 pub use conditions::drives::{DriveReporter, PartLocation};
 pub use config::background_knobs::BackgroundKnobs;
 pub use config::check::{ConfigError, check_address};
@@ -64,5 +64,6 @@ pub use error::{NodeError, is_access_denied};
 pub use hedgerow_pages::placement::location_of_name;
 pub use hedgerow_proxy::{ClientCacheConfig, OperationTag, VirtualDisk};
 pub use inspector::Inspector;
+pub use marker::{MARKER_FILE, MARKER_OF_JOINED};
 pub use node::Node;
 pub use objects::events::WebhookSender;

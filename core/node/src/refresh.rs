@@ -17,8 +17,9 @@ use hedgerow_protocol::{
 };
 
 use crate::admin::Scheduler;
+use crate::control::RootReplica;
 use crate::objects::Visits;
-use crate::roles::{RootReplica, Running};
+use crate::roles::Running;
 use crate::shares::ShareVisits;
 
 /// How stale the directory may be; nothing's safety depends on it.

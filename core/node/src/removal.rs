@@ -11,7 +11,7 @@ use hedgerow_net::Directory;
 use hedgerow_protocol::RootRefusal;
 
 use crate::admin::Nodes;
-use crate::bootstrap::marker::MARKER_FILE;
+use crate::marker::MARKER_FILE;
 use crate::stores::Stores;
 
 /// The directory is refreshed this often.

@@ -26,6 +26,7 @@ use crate::conditions::Conditions;
 use crate::config::nfs::NfsConfig;
 use crate::config::nvme::NvmeConfig;
 use crate::config::{Exports, NodeConfig};
+use crate::control::RootReplica;
 use crate::error::RolesError;
 use crate::forwarding::Forwarding;
 use crate::gateways::{self, Gateway};
@@ -44,9 +45,6 @@ const ROOM_PAUSE: Duration = Duration::from_secs(2);
 
 /// How long a question about exports waits for a fresh disk list: less than its asker waits.
 const EXPORTS_TIMEOUT: Duration = Duration::from_millis(300);
-
-/// Finds this node's root replica, if it has one.
-pub(crate) type RootReplica = Arc<dyn Fn() -> Option<Arc<dyn GroupReplica>> + Send + Sync>;
 
 #[derive(Default)]
 struct Parts {

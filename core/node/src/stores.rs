@@ -29,12 +29,13 @@ use hedgerow_protocol::{PoolChanges, Roles, StoreRecord, decode};
 
 pub(crate) use self::changes::NO_SPARE_DRIVE;
 pub(crate) use self::list::Listed;
+pub(crate) use self::opening::follow_recovery;
 use self::opening::{Opener, Opening, telling};
-use crate::bootstrap::marker::{MARKER_FILE, Marker};
 use crate::config::NodeConfig;
 use crate::config::flash::PoolFlash;
 use crate::config::options::Takeover;
 use crate::error::{self, NodeError};
+use crate::marker::{MARKER_FILE, Marker};
 
 /// The value of the system store's superblock that holds the envelope `PoolChanges`.
 const CHANGES_KEY: &[u8] = b"node.pools";

@@ -30,7 +30,6 @@ mod trash;
 
 #[cfg(test)]
 pub(crate) use self::cluster::ClusterClient;
-pub(crate) use self::cluster::HEALTH_TIMEOUT;
 pub(crate) use self::kms::answer_call;
 pub(crate) use self::nodes::Nodes;
 pub(crate) use self::service::{

@@ -6,9 +6,6 @@
 
 pub(crate) mod contacts;
 pub(crate) mod decision;
-pub(crate) mod empty_pool;
-pub(crate) mod marker;
-pub(crate) mod pools;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

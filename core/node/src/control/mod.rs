@@ -9,8 +9,10 @@ mod error;
 mod mirrors;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId, WallTime};
+use hedgerow_pages::GroupReplica;
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AccountRecord, AdminReply, AdminRequest, BucketPage,
     BucketQuery, ClassRecord, DestinationRecord, HealthReport, Principal, RootCommand, RootOutcome,
@@ -20,6 +22,12 @@ use hedgerow_protocol::{
 pub(crate) use self::boxed::{boxed, match_boxed};
 pub(crate) use self::error::{AdminError, unexpected_answer};
 pub(crate) use self::mirrors::MirrorControl;
+
+/// A node that does not report its counters or exports in time is left out, and is named.
+pub(crate) const HEALTH_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Finds this node's root replica, if it has one.
+pub(crate) type RootReplica = Arc<dyn Fn() -> Option<Arc<dyn GroupReplica>> + Send + Sync>;
 
 /// An operation of the control plane in progress.
 pub(crate) type Pending<'a, T> = BoxFuture<'a, Result<T, AdminError>>;

@@ -19,7 +19,7 @@ use hedgerow_protocol::{BucketEntry, BucketQuery, ObjectAction, RootAnswer, Root
 use super::Objects;
 use super::holder::any_proxy;
 use super::router::Router;
-use crate::roles::RootReplica;
+use crate::control::RootReplica;
 
 /// Pause between two looks at what is due.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);

@@ -8,7 +8,7 @@ use hedgerow_net::{GroupClient, Peer};
 use hedgerow_protocol::{AdminRequest, GroupRecord, NodeRequest, decode};
 
 use super::stopped_groups;
-use crate::admin::HEALTH_TIMEOUT;
+use crate::control::HEALTH_TIMEOUT;
 
 /// Whether a failure of `request` comes with the advice: an operator makes it in an outage.
 pub(crate) fn is_advised(request: &AdminRequest) -> bool {

@@ -5,7 +5,7 @@
 
 use hedgerow_disk::superblock::SuperblockError;
 use hedgerow_disk::{Recovery, Store, StoreError, descriptors};
-use hedgerow_env::{ClusterId, Env, HaltReason, NodeId, OpenMode, event};
+use hedgerow_env::{Env, HaltReason, NodeId, OpenMode, event};
 use hedgerow_hblock::DiskStore;
 use hedgerow_pages::raft::supersede;
 use hedgerow_protocol::{
@@ -14,7 +14,7 @@ use hedgerow_protocol::{
 
 use crate::bootstrap::{self, contacts};
 use crate::error::{NodeError, RolesError};
-use crate::stores::Stores;
+use crate::stores::{Stores, follow_recovery};
 
 /// The value of the system store's superblock that holds the envelope `RecoveryRecord`.
 pub(super) const RECORD_KEY: &[u8] = b"cluster.recovery";
@@ -135,30 +135,9 @@ pub(crate) async fn enter(
     });
     entered.await.map_err(StoreError::Superblock)?;
     for (store, found) in stores.all().iter().zip(found).skip(1) {
-        follow(store, found, system).await?;
+        follow_recovery(store, found, system).await?;
     }
     stores.refresh_marker().await;
     event!(env, Warn, "node", "entered the recovered cluster {cluster}");
     Ok(())
-}
-
-/// Moves a data pool to the cluster of `system`, if that was recovered from the pool's.
-pub(crate) async fn follow(
-    store: &Store,
-    found: &mut Recovery,
-    system: &Store,
-) -> Result<(), StoreError> {
-    let cluster_of = |store: &Store| store.superblock().content().cluster;
-    let cluster = cluster_of(system);
-    let succeeds = |(new, own): (ClusterId, ClusterId)| new.succeeds(own);
-    if !cluster.zip(cluster_of(store)).is_some_and(succeeds) {
-        return Ok(());
-    }
-    DiskStore::forget_cluster(store, found).await?;
-    let is_held = system.superblock().has_value(DiskStore::HELD_KEY);
-    let update = store.superblock().update(move |content| {
-        content.cluster = cluster;
-        (content.values).extend(is_held.then(|| (DiskStore::HELD_KEY.to_vec(), Vec::new())));
-    });
-    Ok(update.await?)
 }

@@ -11,7 +11,7 @@ use hedgerow_env::{GroupId, NodeId};
 use hedgerow_net::{GroupClient, GroupName, Peer};
 use hedgerow_protocol::{GroupRecord, NodeReply, NodeRequest, ReplicaHealth, ReplicaStatus};
 
-use crate::admin::HEALTH_TIMEOUT;
+use crate::control::HEALTH_TIMEOUT;
 
 /// What a node has said of its replicas.
 enum Answer {

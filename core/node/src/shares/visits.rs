@@ -14,8 +14,7 @@ use hedgerow_pages::root::{has_shares, query};
 use hedgerow_pages::{GroupReplica, View};
 use hedgerow_protocol::{RootAnswer, RootQuery, ShareQuery, ShareStatus};
 
-use crate::control::ControlSlot;
-use crate::roles::RootReplica;
+use crate::control::{ControlSlot, RootReplica};
 
 /// Pause between two looks at what is not settled.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);

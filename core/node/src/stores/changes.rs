@@ -11,9 +11,9 @@ use hedgerow_protocol::{PoolChanges, PoolSettings, encode};
 use super::list::{self, Listed};
 use super::opening::{self, Opening};
 use super::{CHANGES_KEY, Pool, PoolState, Stores};
-use crate::bootstrap::marker::Marker;
 use crate::config::POOLS_MAX;
 use crate::config::check::check_memory_for_pools;
+use crate::marker::Marker;
 
 /// The superblock and the pool's report keep the path.
 const DIRECTORY_BYTES_MAX: usize = 255;

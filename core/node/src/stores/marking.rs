@@ -5,8 +5,7 @@
 use hedgerow_env::{ClusterId, DiskError, NodeId, event};
 
 use super::{Stores, list, succession};
-use crate::bootstrap::marker::Marker;
-use crate::bootstrap::{empty_pool, pools};
+use crate::marker::{Marker, empty_pool, pools};
 
 impl Stores {
     /// Marks the data directory of a node that has entered `cluster` since it started.

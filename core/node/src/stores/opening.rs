@@ -11,15 +11,15 @@ use std::time::Duration;
 use hedgerow_disk::superblock::SuperblockContent;
 use hedgerow_disk::{JournalPlace, Recovery, Store, StoreError, Superblock};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{AbortOnDrop, Env, StoreId, event};
+use hedgerow_env::{AbortOnDrop, ClusterId, Env, StoreId, event};
+use hedgerow_hblock::DiskStore;
 use tokio::sync::oneshot;
 
 use super::list::Listed;
 use super::{flash, succession};
-use crate::bootstrap::marker::Marker;
-use crate::bootstrap::pools;
 use crate::config::NodeConfig;
 use crate::error::{self, NodeError};
+use crate::marker::{Marker, pools};
 
 /// A pool that takes long to open is spoken of so often.
 const SLOW_OPENING: Duration = Duration::from_secs(60);
@@ -224,7 +224,7 @@ impl Opener {
         let (store, mut recovery) =
             Store::open_with(&env, pool.directory(), config, &place).await?;
         if let Some(system) = system {
-            crate::recovery::record::follow(&store, &mut recovery, system).await?;
+            follow_recovery(&store, &mut recovery, system).await?;
             follow_into_cluster(&store, system).await?;
         }
         Ok((store, recovery))
@@ -253,6 +253,27 @@ fn check_data_pool(
         "{directory} holds {found}. Mount the right drive there, or empty this one if its data is \
          not needed, and run `hedgerow pool add`"
     )))
+}
+
+/// Moves a data pool to the cluster of `system`, if that was recovered from the pool's.
+pub(crate) async fn follow_recovery(
+    store: &Store,
+    found: &mut Recovery,
+    system: &Store,
+) -> Result<(), StoreError> {
+    let cluster_of = |store: &Store| store.superblock().content().cluster;
+    let cluster = cluster_of(system);
+    let succeeds = |(new, own): (ClusterId, ClusterId)| new.succeeds(own);
+    if !cluster.zip(cluster_of(store)).is_some_and(succeeds) {
+        return Ok(());
+    }
+    DiskStore::forget_cluster(store, found).await?;
+    let is_held = system.superblock().has_value(DiskStore::HELD_KEY);
+    let update = store.superblock().update(move |content| {
+        content.cluster = cluster;
+        (content.values).extend(is_held.then(|| (DiskStore::HELD_KEY.to_vec(), Vec::new())));
+    });
+    Ok(update.await?)
 }
 
 /// For a blank pool in a node that has long been in its cluster, such as on a disk that was replaced.

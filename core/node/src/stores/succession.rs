@@ -13,7 +13,7 @@ use hedgerow_protocol::{PoolChanges, encode};
 use super::CHANGES_KEY;
 use super::list::{self, Listed};
 use super::opening::HUNG_AFTER;
-use crate::bootstrap::marker::Marker;
+use crate::marker::Marker;
 
 /// The value of the first pool's superblock that holds the node id in the data pools, unless that is its own.
 const OWNER_KEY: &[u8] = b"node.pool-owner";

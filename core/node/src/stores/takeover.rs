@@ -20,10 +20,9 @@ use hedgerow_protocol::Residence;
 use super::list::{self, Listed};
 use super::opening::{HUNG_AFTER, Opened, Opener};
 use super::succession;
-use crate::bootstrap::marker::{MARKER_FILE, Marker};
-use crate::bootstrap::pools;
 use crate::config::options::Takeover;
 use crate::error::{self, NodeError};
+use crate::marker::{MARKER_FILE, Marker, pools};
 
 /// A nested first pool is called this, followed by the number of its takeover.
 const NAME_PREFIX: &str = "system-";

@@ -23,12 +23,10 @@ pub(super) use self::errors::{
     changed_meanwhile, check_expected, check_extensions, shortened, unexpected,
 };
 pub(super) use self::naming::{Named, id_of, member, name_of};
-use crate::control::{AdminError, Pending, unexpected_answer};
+use crate::control::{AdminError, HEALTH_TIMEOUT, Pending, unexpected_answer};
 
 /// One request to a group on behalf of an operator.
 pub(super) const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// A node that does not report its counters or exports in time is left out, and is named.
-pub(crate) const HEALTH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// This node's client of the root, the shards and the other nodes.
 pub(crate) struct ClusterClient {

@@ -44,14 +44,14 @@ pub(super) use self::erasure::erasure_warning;
 use self::resize::Clearing;
 pub(super) use self::shares::make_share;
 use crate::admin::access::Access;
-use crate::admin::cluster::{ClusterClient, HEALTH_TIMEOUT, check_extensions, view};
+use crate::admin::cluster::{ClusterClient, check_extensions, view};
 use crate::admin::guards::BucketGuards;
 use crate::admin::holders::Holders;
 use crate::admin::lookup::Lookup;
 use crate::admin::secrets::Secrets;
 use crate::admin::survey::Surveyor;
 use crate::admin::tasks::Tasks;
-use crate::control::{AdminError, Pending};
+use crate::control::{AdminError, HEALTH_TIMEOUT, Pending};
 
 /// Largest size of a disk: container indices have 32 bits; 1 EiB leaves room.
 const DISK_BYTES_MAX: u64 = 1 << 60;

@@ -10,7 +10,7 @@ use hedgerow_protocol::{
 };
 
 use crate::admin::cluster::check_extensions;
-use crate::check_address;
+use crate::config::check::check_address;
 use crate::control::AdminError;
 
 pub(super) const UNKNOWN_TOKEN: &str =

@@ -26,6 +26,7 @@ use super::AdminService;
 use crate::admin::kms::open_backup_key;
 use crate::admin::peers::DialerSlot;
 use crate::admin::pki::SignerSlot;
+use crate::admin::pki::signer::Signer;
 use crate::control::{ControlPlane, ControlSlot};
 use crate::inspector::{self, InspectorSlot};
 use crate::recovery::mode::RecoveryMode;
@@ -101,7 +102,7 @@ impl AdminState {
     }
 
     /// The service and the signer, once the node has both.
-    pub(crate) fn with_signer(&self) -> Option<(Arc<AdminService>, &dyn crate::Signer)> {
+    pub(crate) fn with_signer(&self) -> Option<(Arc<AdminService>, &dyn Signer)> {
         Some((self.state().admin.clone()?, self.signer.get()?.as_ref()))
     }
 

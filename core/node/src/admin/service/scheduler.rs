@@ -17,7 +17,7 @@ use hedgerow_protocol::{
 use super::AdminService;
 use super::endpoint::AdminState;
 use crate::admin::snapshots::{JobQueue, SnapshotJob};
-use crate::roles::RootReplica;
+use crate::control::RootReplica;
 
 /// Pause between two looks at what is due: a snapshot is this late at most.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);

@@ -15,8 +15,7 @@ use hedgerow_protocol::{
 
 use super::Trash;
 use super::pressure::{self, Pressure};
-use crate::control::AdminError;
-use crate::roles::RootReplica;
+use crate::control::{AdminError, RootReplica};
 
 /// An entry is stamped and purged this late at most.
 const PERIOD: Duration = Duration::from_secs(1);

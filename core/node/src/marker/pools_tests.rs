@@ -6,7 +6,7 @@ use hedgerow_disk::testing::{ProcessDisk, World};
 use hedgerow_env::ClusterId;
 
 use super::*;
-use crate::bootstrap::marker::{MARKER_FILE, MARKER_OF_JOINED};
+use crate::marker::{MARKER_FILE, MARKER_OF_JOINED};
 use crate::stores::Stores;
 use crate::tests::config;
 

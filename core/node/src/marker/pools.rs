@@ -6,7 +6,7 @@ use hedgerow_disk::{StoreError, Superblock, descriptors};
 use hedgerow_env::{DiskError, Env, event};
 
 use super::empty_pool::{EmptyPool, Place, Verdict};
-use super::marker::{Marker, PoolMark};
+use super::{Marker, PoolMark};
 use crate::config::NodeConfig;
 use crate::error::NodeError;
 

@@ -7,6 +7,9 @@
 //! Does not: say who the node is. The superblocks do, and it is rewritten from them at each start.
 //! Layout: `docs/format/membership.md`.
 
+pub(crate) mod empty_pool;
+pub(crate) mod pools;
+
 use std::collections::BTreeMap;
 
 use hedgerow_disk::descriptors;

@@ -7,7 +7,7 @@
 
 use std::path::Path;
 
-use super::marker::{MARKER_FILE, Marker};
+use super::{MARKER_FILE, Marker};
 
 /// Where an empty pool is now.
 #[derive(Debug, Clone, PartialEq, Eq)]
