@@ -3,6 +3,8 @@
 //! Each public `async fn` only awaits a boxed future from a function that is never inlined.
 //! Otherwise rustc would compile its body and drop glue again in every crate that awaits it.
 
+mod process;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
@@ -15,14 +17,15 @@ use hedgerow_env::{
 };
 use hedgerow_net::{GroupClient, Rpc, ServiceId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, NodeRecord, SERVICE_ADMIN, SERVICE_NODE, SERVICE_PEERS,
-    SecurityReport,
+    AdminReply, AdminRequest, NodeRecord, SERVICE_ADMIN, SERVICE_NODE, SecurityReport,
 };
 use hedgerow_proxy::Proxy;
 use tokio::sync::Notify;
 
-use crate::admin::{AdminEndpoint, AdminService, AdminState, PeerEndpoint, Scheduler};
+use crate::admin::{AdminEndpoint, AdminParts, AdminService, AdminState, Scheduler, ScrubRequests};
 use crate::bootstrap;
+use crate::compaction;
+use crate::conditions::Conditions;
 use crate::config::NodeConfig;
 use crate::config::options::NodeOptions;
 use crate::control::ControlSlot as _;
@@ -61,7 +64,9 @@ struct Inner {
     stores: Arc<Stores>,
     drives: Arc<Drives>,
     running: Arc<Running>,
-    objects: Objects,
+    objects: Arc<Objects>,
+    conditions: Arc<Conditions>,
+    scrubs: Arc<ScrubRequests>,
     own: NodeRecord,
     claimed: Arc<Notify>,
     /// What it waits for while it gets into a cluster; none once it serves.
@@ -165,22 +170,23 @@ impl Node {
         let forwarding = Forwarding::new(&rpc, &limits, stores.system().session());
         let running = Running::new(env.clone(), forwarding, groups.clone());
         running.set_client_cache(options.client_cache.clone());
-        let exports = || crate::gateways::configured_exports(&config, options.nfs.as_ref());
-        running.conditions.exports.get_or_init(exports);
+        let exports = gateways::configured_exports(&config, options.nfs.as_ref());
         running.set_nfs(options.nfs.clone());
         running.set_nvme(options.nvme.clone());
         let route = options.route;
         running.set_pair(options.pair.map(|pair| Pair::new(&env, pair, route)));
-        let objects = Objects::new(&objects::Parts {
+        let objects = Arc::new(Objects::new(&objects::Parts {
             env: &env,
             rpc: &rpc,
             groups: &groups,
             running: &running,
             control: Arc::<AdminState>::downgrade(&admin_state),
             node: stores.node,
-        });
+        }));
         let node = Self(Arc::new(Inner {
             drives: Drives::new(&env, &config, (&rpc, &directory), &stores, &running),
+            conditions: Conditions::new(&running, &objects, &stores, own.clone(), exports),
+            scrubs: Arc::default(),
             running,
             objects,
             env,
@@ -212,6 +218,9 @@ impl Node {
             directory: Arc::clone(inner.groups.directory()),
             groups: inner.groups.clone(),
             running: Arc::clone(&inner.running),
+            objects: Arc::clone(&inner.objects),
+            conditions: Arc::clone(&inner.conditions),
+            scrubs: Arc::clone(&inner.scrubs),
             claimed: Arc::clone(&inner.claimed),
             security: Arc::clone(&inner.security),
             inspector: Arc::clone(&inner.admin_state.inspector),
@@ -292,7 +301,8 @@ impl Node {
         let watching = watch::watch_peers(
             inner.env.clone(),
             inner.groups.clone(),
-            (Arc::clone(&inner.stores), Arc::clone(&inner.running)),
+            Arc::clone(&inner.stores),
+            Arc::clone(&inner.conditions),
             inner.config.scale.drivers(1).down_after,
         );
         inner.env.spawn("watch-peers", watching);
@@ -342,14 +352,11 @@ impl Node {
         }
         self.spawn_refreshers();
         if let Some(nodes) = bootstrap::founding_nodes(&inner.stores) {
-            let members = bootstrap::root_members(&nodes);
-            inner
-                .running
-                .initialise_cluster(cluster, nodes, members)
-                .await;
+            start::initialise_cluster(&inner.running, cluster, nodes).await;
             inner.stores.forget_value(bootstrap::FOUNDING_KEY).await?;
         }
-        if let Err(reason) = inner.running.join(&inner.own, &inner.stores).await {
+        if let Err(reason) = start::join(&inner.env, &inner.groups, &inner.own, &inner.stores).await
+        {
             inner.env.halt(reason);
             return Ok(());
         }
@@ -374,25 +381,24 @@ impl Node {
     /// Starts the roles that serve data, and then answers operators.
     async fn start_data(&self, pools: Vec<hedgerow_hblock::DiskStore>) -> Result<(), RolesError> {
         let inner = &self.0;
-        let mut parts = inner
-            .running
-            .start_data(&inner.config, &inner.stores, pools)
-            .await?;
+        let running = &inner.running;
+        (running.start_data(&inner.config, &inner.stores, pools)).await?;
+        let mut parts = AdminParts::new(inner.env.clone(), inner.rpc.clone(), inner.groups.clone());
+        if let Some(proxy) = running.proxy() {
+            parts.secret_keys = proxy.secret_keys().clone();
+            parts.proxy = Some(proxy);
+        }
+        parts.catalog = running.volumes();
         parts.signer = Arc::clone(&inner.admin_state.signer);
         parts.dialer = Arc::clone(&inner.admin_state.peer_dialer);
         parts.inspector = Arc::clone(&inner.admin_state.inspector);
-        parts.webhooks = inner.running.objects.webhooks.clone();
+        parts.webhooks = inner.objects.webhooks().clone();
         parts.objects = Some(inner.objects.store());
         parts.metadata_directory = inner.stores.metadata_directory();
-        hold::start(
-            &inner.env,
-            &inner.stores,
-            &inner.groups,
-            inner.running.hblock(),
-        );
-        inner.running.start_compaction();
-        crate::conditions::start(&inner.env, &inner.groups, &inner.running);
-        inner.running.start_pair();
+        hold::start(&inner.env, &inner.stores, &inner.groups, running.hblock());
+        let recoveries = compaction::start(running);
+        inner.conditions.start(recoveries);
+        running.start_pair();
         inner.drives.begin().await;
         let admin = Arc::new(AdminService::new(parts));
         inner.admin_state.open(Arc::clone(&admin));
@@ -401,12 +407,13 @@ impl Node {
             let removing = removal::remove_former_ids(env, Arc::clone(admin.nodes()), former);
             inner.env.spawn("former-ids", removing);
         }
-        let emptying = Arc::clone(admin.trash()).keep_emptied(inner.running.root_finder());
+        let emptying = Arc::clone(admin.trash()).keep_emptied(running.root_finder());
         inner.env.spawn("trash", emptying);
-        let (tasks, scrubs) = (Arc::clone(admin.tasks()), Arc::clone(&inner.running.scrubs));
+        let (tasks, scrubs) = (Arc::clone(admin.tasks()), Arc::clone(&inner.scrubs));
         (inner.env).spawn("scrubs", tasks.follow_scrubs(inner.own.node, scrubs));
         let kms = Arc::clone(admin.kms());
-        let watching = Arc::clone(&kms).watch_bucket_keys(Arc::clone(&inner.running));
+        let conditions = Arc::clone(&inner.conditions);
+        let watching = Arc::clone(&kms).watch_bucket_keys(running.root_finder(), conditions);
         inner.env.spawn("bucket-keys", watching);
         inner.env.spawn("secrets-sweep", kms.sweep_secrets());
         Ok(())
@@ -551,74 +558,6 @@ impl Node {
         self.0.running.clients()
     }
 
-    /// Lets the node issue certificates. Only the first call has an effect.
-    pub fn install_signer(&self, signer: Arc<dyn crate::Signer>) {
-        self.0.admin_state.signer.get_or_init(|| signer);
-    }
-
-    /// Lets the node deliver its buckets' events. Only the first call has an effect.
-    pub fn set_webhook_sender(&self, sender: Arc<dyn crate::WebhookSender>) {
-        self.0.running.objects.webhooks.install(sender);
-    }
-
-    /// Tells the cluster that this node serves `protocol`, `s3` or `swift`, at `url`.
-    pub fn advertise_object_endpoint(&self, protocol: &str, url: &str) {
-        (self.0.running.objects).add_endpoint(protocol, url, &self.0.config.advertise);
-    }
-
-    /// Lets the node call other clusters, and answer them. Only the first call has an effect.
-    pub fn set_peer_dialer(&self, dialer: Arc<dyn crate::PeerDialer>) {
-        let state = &self.0.admin_state;
-        let dialer = state.peer_dialer.get_or_init(|| dialer);
-        let endpoint = Arc::new(PeerEndpoint(Arc::clone(state), Arc::clone(dialer)));
-        self.0.rpc.serve(ServiceId(SERVICE_PEERS), endpoint);
-    }
-
-    /// Passes the root's revocation lists to the signer. Returns whether the root gave them all.
-    pub async fn load_revocations(&self) -> bool {
-        self.0.admin_state.load_revocations().await
-    }
-
-    /// Stores the authority's key in the root, if the signer has it and every node requires TLS.
-    /// Returns whether the root is known to hold it.
-    pub async fn replicate_authority(&self) -> bool {
-        self.replicate_authority_boxed().await
-    }
-
-    #[inline(never)]
-    fn replicate_authority_boxed(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async move {
-            match self.0.admin_state.with_signer() {
-                Some((admin, signer)) => {
-                    matches!(admin.pki().replicate_authority(signer).await, Ok(true))
-                }
-                None => false,
-            }
-        })
-    }
-
-    /// From here on it answers inspections, and reports its program and load. The first call counts.
-    pub fn install_inspector(&self, inspector: Arc<dyn crate::Inspector>) {
-        self.0.admin_state.inspector.get_or_init(|| inspector);
-    }
-
-    /// The handle through which its process reports the machine's drives.
-    #[must_use]
-    pub fn drive_reporter(&self) -> crate::DriveReporter {
-        crate::DriveReporter {
-            env: self.0.env.clone(),
-            stores: Arc::clone(&self.0.stores),
-            running: Arc::clone(&self.0.running),
-        }
-    }
-
-    /// Changes what it reports of its TLS and its certificates. Until the first call it reports
-    /// nothing.
-    pub fn update_security(&self, change: impl FnOnce(&mut SecurityReport)) {
-        let mut report = self.0.security.lock().expect("no panic under this lock");
-        change(report.get_or_insert_default());
-    }
-
     /// Its proxy, once it runs.
     #[must_use]
     pub fn proxy(&self) -> Option<Proxy> {
@@ -743,9 +682,10 @@ impl Node {
             let sources = metrics::Sources {
                 env: &inner.env,
                 own: &inner.own,
-                groups: &inner.groups,
                 stores: &inner.stores,
                 running: &inner.running,
+                objects: &inner.objects,
+                conditions: &inner.conditions,
                 control: inner.admin_state.control(),
                 status: &inner.scraped_status,
                 security,

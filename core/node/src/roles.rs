@@ -1,12 +1,14 @@
 //! The roles of a node as they start and stop: Pages' replicas and services, HBlock, the proxy and
 //! its gateways.
+//!
+//! Does not: know the modules that use the roles, such as objects, conditions and the admin service.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use hedgerow_disk::Recovery;
-use hedgerow_env::{ClusterId, Env, GroupId, HaltReason, StoreId, VirtualDiskId, event};
+use hedgerow_env::{Env, GroupId, StoreId, VirtualDiskId, event};
 use hedgerow_hblock::{DiskStore, HBlock, StorePromises};
 use hedgerow_net::{GroupClient, Rpc, ServiceId};
 use hedgerow_pages::drivers::Drivers;
@@ -16,13 +18,11 @@ use hedgerow_pages::service::{CorruptionReports, GroupService, Replicas};
 use hedgerow_pages::shard::ShardMachine;
 use hedgerow_pages::{GroupReplica, Machine};
 use hedgerow_protocol::{
-    DiskRecord, GroupMember, GroupRecord, LEVEL_SAFE_DEFAULTS, MemberId, NodeRecord, NodeReply,
-    REFUSED_HOSTS_MAX, ROOT_GROUP, RefusedHost, Roles, RootCommand, RootOutcome, SERVICE_GROUP,
+    DiskRecord, GroupMember, GroupRecord, LEVEL_SAFE_DEFAULTS, MemberId, NodeReply,
+    REFUSED_HOSTS_MAX, ROOT_GROUP, RefusedHost, Roles, SERVICE_GROUP,
 };
-use hedgerow_proxy::{ClientCacheConfig, Compactor, Proxy, Volumes};
+use hedgerow_proxy::{ClientCacheConfig, Proxy, Volumes};
 
-use crate::admin::AdminParts;
-use crate::conditions::Conditions;
 use crate::config::nfs::NfsConfig;
 use crate::config::nvme::NvmeConfig;
 use crate::config::{Exports, NodeConfig};
@@ -30,16 +30,10 @@ use crate::control::RootReplica;
 use crate::error::RolesError;
 use crate::forwarding::Forwarding;
 use crate::gateways::{self, Gateway};
-use crate::objects::ObjectFront;
-use crate::pair::Pair;
-use crate::removal;
+use crate::pair::{Pair, Served};
 use crate::shares::Shares;
 use crate::stores::Stores;
 
-/// One try of a command to the root while the cluster forms.
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(3);
-/// Pause between such tries.
-const FORMING_PAUSE: Duration = Duration::from_millis(100);
 /// Pause before the root's replica is tried again that found no room: room comes back by deletions.
 const ROOM_PAUSE: Duration = Duration::from_secs(2);
 
@@ -70,10 +64,7 @@ pub(crate) struct Running {
     rpc: Rpc,
     groups: GroupClient,
     parts: Mutex<Parts>,
-    pub(crate) conditions: Conditions,
-    pub(crate) scrubs: Arc<crate::admin::ScrubRequests>,
-    pub(crate) objects: ObjectFront,
-    pub(crate) forwarding: Arc<Forwarding>,
+    forwarding: Arc<Forwarding>,
 }
 
 impl Running {
@@ -84,10 +75,19 @@ impl Running {
             forwarding,
             groups,
             parts: Mutex::default(),
-            conditions: Conditions::default(),
-            scrubs: Arc::default(),
-            objects: ObjectFront::default(),
         })
+    }
+
+    pub(crate) fn env(&self) -> &Env {
+        &self.env
+    }
+
+    pub(crate) fn groups(&self) -> &GroupClient {
+        &self.groups
+    }
+
+    pub(crate) fn forwarding(&self) -> &Arc<Forwarding> {
+        &self.forwarding
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut Parts) -> T) -> T {
@@ -200,61 +200,16 @@ impl Running {
         }
     }
 
-    /// Completes a founding at the first seed: the root group is initialised, and told who it is.
-    pub(crate) async fn initialise_cluster(
-        &self,
-        cluster: ClusterId,
-        nodes: Vec<NodeRecord>,
-        members: Vec<GroupMember>,
-    ) {
-        loop {
-            if let Some(host) = self.pages()
-                && let Some(own) = members.first()
-            {
-                let machine = machine_of(ROOT_GROUP);
-                let first = Some(members.clone());
-                if let Err(error) = host
-                    .start_replica(ROOT_GROUP, own.clone(), machine, first)
-                    .await
-                {
-                    event!(self.env, Info, "node", "initialising the root: {error}");
-                }
+    /// Initialises the root group with its first `members`, at the node of the first of them.
+    pub(crate) async fn initialise_root_replica(&self, members: &[GroupMember]) {
+        if let Some(host) = self.pages()
+            && let Some(own) = members.first()
+        {
+            let (machine, first) = (machine_of(ROOT_GROUP), Some(members.to_vec()));
+            let starting = host.start_replica(ROOT_GROUP, own.clone(), machine, first);
+            if let Err(error) = starting.await {
+                event!(self.env, Info, "node", "initialising the root: {error}");
             }
-            let groups = &self.groups;
-            match groups
-                .initialise_root(cluster, &nodes, &members, BOOTSTRAP_TIMEOUT)
-                .await
-            {
-                Ok(RootOutcome::Done) => return,
-                Ok(other) => event!(self.env, Warn, "node", "initialising: {other:?}"),
-                Err(error) => event!(self.env, Info, "node", "initialising: {error}"),
-            }
-            self.env.sleep(FORMING_PAUSE).await;
-        }
-    }
-
-    /// Tells the root that this node is here, in this start of its system store, under which address
-    /// and with which stores. The error is why it can never join.
-    pub(crate) async fn join(&self, own: &NodeRecord, stores: &Stores) -> Result<(), HaltReason> {
-        let start = stores.system().session();
-        loop {
-            let mut record = own.clone();
-            record.stores = stores.records(own.roles);
-            let command = RootCommand::JoinAtStart { record, start };
-            match self.groups.root_command(command, BOOTSTRAP_TIMEOUT).await {
-                Ok(RootOutcome::Refused(refusal)) => {
-                    if removal::leave_out_removed_pool(&self.env, &refusal, stores) {
-                        continue;
-                    }
-                    if let Some(reason) = removal::halt_reason(&refusal, stores) {
-                        return Err(reason);
-                    }
-                    event!(self.env, Info, "node", "joining: {refusal}");
-                }
-                Ok(_) => return Ok(()),
-                Err(error) => event!(self.env, Info, "node", "joining: {error}"),
-            }
-            self.env.sleep(FORMING_PAUSE).await;
         }
     }
 
@@ -264,7 +219,7 @@ impl Running {
         config: &NodeConfig,
         stores: &Stores,
         pools: Vec<DiskStore>,
-    ) -> Result<AdminParts, RolesError> {
+    ) -> Result<(), RolesError> {
         if config.roles.contains(Roles::HBLOCK) {
             let hblock = HBlock::start(
                 self.env.clone(),
@@ -276,7 +231,6 @@ impl Running {
             .await?;
             self.with(|parts| parts.hblock = Some(hblock));
         }
-        let mut admin = AdminParts::new(self.env.clone(), self.rpc.clone(), self.groups.clone());
         if config.roles.contains(Roles::PROXY) {
             let proxy = Proxy::start(
                 self.env.clone(),
@@ -295,8 +249,6 @@ impl Running {
                 proxy.metrics().set_per_disk(!parts.disk_metrics_off);
                 parts.proxy = Some(proxy.clone());
             });
-            admin.proxy = Some(proxy.clone());
-            admin.secret_keys = proxy.secret_keys().clone();
             (self.env).spawn("secrets-key", proxy.secret_keys().clone().follow());
             let volumes = Volumes::new(proxy.clone());
             let (env, nvme) = (self.client_env(), self.with(|parts| parts.nvme.take()));
@@ -304,7 +256,6 @@ impl Running {
             let gateways = gateways::start_all(&env, (config, nvme.as_ref()), disks).await?;
             if !gateways.is_empty() {
                 volumes.start();
-                admin.catalog = Some(volumes.clone());
                 self.with(|parts| {
                     parts.volumes = Some(volumes);
                     parts.gateways = gateways;
@@ -312,7 +263,7 @@ impl Running {
             }
             self.start_shares(config, &proxy).await?;
         }
-        Ok(admin)
+        Ok(())
     }
 
     /// Every proxy can hold shares, for their restores and to settle them. Clients need `[nfs]`.
@@ -328,21 +279,6 @@ impl Running {
             self.with(|parts| parts.gateways.push(gateway));
         }
         Ok(())
-    }
-
-    /// Starts compacting the detached disks of the shards that this node leads.
-    pub(crate) fn start_compaction(self: &Arc<Self>) {
-        let (env, groups) = (self.env.clone(), self.groups.clone());
-        let compactor = match self.proxy() {
-            Some(proxy) => proxy.compactor(),
-            None => Compactor::new(env.clone(), self.rpc.clone(), groups.clone()),
-        };
-        if let Some(background) = self.with(|parts| parts.hblock.as_ref().map(HBlock::background)) {
-            compactor.share_limit(Box::new(move |bytes| background.reserve(bytes)));
-        }
-        (self.conditions.recoveries).get_or_init(|| compactor.stalls());
-        let compacting = crate::compaction::run(env, groups, Arc::clone(self), compactor);
-        self.env.spawn("compactor", compacting);
     }
 
     /// The store whose replicas run here; none before Pages is open.
@@ -471,9 +407,13 @@ impl Running {
     }
 
     /// Begins to take part in the node's pair, if it has one.
-    pub(crate) fn start_pair(self: &Arc<Self>) {
+    pub(crate) fn start_pair(&self) {
         if let (Some(pair), Some(proxy)) = (self.pair(), self.proxy()) {
-            self.env.spawn("pair", pair.run(proxy, Arc::clone(self)));
+            let served = Served {
+                volumes: self.volumes(),
+                shares: self.shares(),
+            };
+            self.env.spawn("pair", pair.run(proxy, served));
         }
     }
 

@@ -13,9 +13,12 @@ use hedgerow_protocol::{
 };
 use tokio::sync::Notify;
 
+use crate::admin::ScrubRequests;
 use crate::bootstrap::accept_claim;
+use crate::conditions::Conditions;
 use crate::drives::Drives;
 use crate::error;
+use crate::objects::Objects;
 use crate::pools;
 use crate::recovery::dumps::Dumps;
 use crate::recovery::mode::RecoveryMode;
@@ -33,6 +36,9 @@ pub(crate) struct NodeService {
     pub(crate) directory: Arc<Directory>,
     pub(crate) groups: GroupClient,
     pub(crate) running: Arc<Running>,
+    pub(crate) objects: Arc<Objects>,
+    pub(crate) conditions: Arc<Conditions>,
+    pub(crate) scrubs: Arc<ScrubRequests>,
     /// Rung when the node was claimed.
     pub(crate) claimed: Arc<Notify>,
     /// `None` until the process that runs the node sets it.
@@ -198,7 +204,7 @@ impl NodeService {
     }
 
     fn object_endpoints(&self) -> Vec<hedgerow_protocol::ObjectEndpoint> {
-        self.running.objects.endpoints()
+        self.objects.endpoints()
     }
 
     async fn refused_hosts(&self) -> NodeReply {
@@ -262,7 +268,7 @@ impl NodeService {
     }
 
     fn report_drives(&self) -> NodeReply {
-        let report = self.running.conditions.drives(&self.env, &self.record.name);
+        let report = self.conditions.drives();
         NodeReply::Drives(Box::new(report))
     }
 
@@ -286,7 +292,7 @@ impl NodeService {
         let is_off = of_proxy.as_ref().is_some_and(|it| it.disk_metrics_off);
         match (query, of_proxy) {
             (hedgerow_protocol::MetricsQuery::GatewayRequests { disk }, _) if !is_off => {
-                NodeReply::Metrics(Box::new(self.running.objects.slow_requests(*disk)))
+                NodeReply::Metrics(Box::new(self.objects.slow_requests(*disk)))
             }
             (_, Some(answer)) => NodeReply::Metrics(Box::new(answer)),
             (_, None) => NodeReply::Refused("the proxy is not running".into()),
@@ -301,13 +307,7 @@ impl NodeService {
     }
 
     fn conditions(&self) -> NodeReply {
-        let report = crate::conditions::report(
-            &self.env,
-            &self.groups,
-            (&self.running, &self.stores),
-            &self.record,
-        );
-        NodeReply::Conditions(Box::new(report))
+        NodeReply::Conditions(Box::new(self.conditions.report()))
     }
 
     async fn keyed(&self, request: hedgerow_protocol::KeyedRequest) -> NodeReply {
@@ -342,7 +342,7 @@ impl NodeService {
     async fn exports(&self, names: Option<&[String]>) -> NodeReply {
         self.running.refresh_exports().await;
         let has_service = self.env.key_service().is_ok();
-        let has_keys = has_service && !self.running.conditions.lacks_master_key();
+        let has_keys = has_service && !self.conditions.lacks_master_key();
         // An attached disk keeps its keys through an outage of the key service.
         let is_readable = |disk: &DiskRecord| {
             let is_here = disk
@@ -377,7 +377,7 @@ impl NodeService {
         if let Some(system) = pools.iter_mut().find(|pool| has_metadata(pool)) {
             system.add_metadata(&pages.scrub(action));
         }
-        self.running.scrubs.note(action);
+        self.scrubs.note(action);
         NodeReply::Scrub(pools)
     }
 

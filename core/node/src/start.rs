@@ -1,12 +1,14 @@
-//! The first steps of a start: opening and checking the stores, and listening under their identity.
+//! The steps of a start: opening and checking the stores, listening under their identity, and
+//! registering with the root.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hedgerow_disk::Recovery;
-use hedgerow_env::Env;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{ClusterId, Env, HaltReason, event};
 use hedgerow_net::{Directory, GroupClient, Identity, RoleSet, Rpc};
-use hedgerow_protocol::{NodeRecord, NodeState};
+use hedgerow_protocol::{NodeRecord, NodeState, RootCommand, RootOutcome};
 
 use crate::bootstrap;
 use crate::config::NodeConfig;
@@ -14,11 +16,17 @@ use crate::config::check::ConfigError;
 use crate::config::options::{NodeOptions, Takeover};
 use crate::error::NodeError;
 use crate::recovery::record;
+use crate::removal;
+use crate::roles::Running;
 use crate::rollback::peers::Peers;
 use crate::stores::Stores;
 
 /// The contacts begin with the root's members, of which there are at most five.
 const ADDED_SEEDS_MAX: usize = 5;
+/// One try of a command to the root while the cluster forms.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Pause between such tries.
+const FORMING_PAUSE: Duration = Duration::from_millis(100);
 
 /// Opens the stores, and enters the cluster of a recovery that was applied. Also returns what the
 /// recovery of each store has found.
@@ -102,6 +110,58 @@ pub(crate) fn own_record(config: &NodeConfig, stores: &Stores) -> NodeRecord {
         stores: stores.records(config.roles),
         state: NodeState::Up,
         reason: String::new(),
+    }
+}
+
+/// Completes a founding at the first seed: the root group is initialised, and told who it is.
+pub(crate) async fn initialise_cluster(
+    running: &Running,
+    cluster: ClusterId,
+    nodes: Vec<NodeRecord>,
+) {
+    let (env, groups) = (running.env(), running.groups());
+    let members = bootstrap::root_members(&nodes);
+    loop {
+        running.initialise_root_replica(&members).await;
+        match groups
+            .initialise_root(cluster, &nodes, &members, BOOTSTRAP_TIMEOUT)
+            .await
+        {
+            Ok(RootOutcome::Done) => return,
+            Ok(other) => event!(env, Warn, "node", "initialising: {other:?}"),
+            Err(error) => event!(env, Info, "node", "initialising: {error}"),
+        }
+        env.sleep(FORMING_PAUSE).await;
+    }
+}
+
+/// Tells the root that this node is here, in this start of its system store, under which address
+/// and with which stores. The error is why it can never join.
+pub(crate) async fn join(
+    env: &Env,
+    groups: &GroupClient,
+    own: &NodeRecord,
+    stores: &Stores,
+) -> Result<(), HaltReason> {
+    let start = stores.system().session();
+    loop {
+        let mut record = own.clone();
+        record.stores = stores.records(own.roles);
+        let command = RootCommand::JoinAtStart { record, start };
+        match groups.root_command(command, BOOTSTRAP_TIMEOUT).await {
+            Ok(RootOutcome::Refused(refusal)) => {
+                if removal::leave_out_removed_pool(env, &refusal, stores) {
+                    continue;
+                }
+                if let Some(reason) = removal::halt_reason(&refusal, stores) {
+                    return Err(reason);
+                }
+                event!(env, Info, "node", "joining: {refusal}");
+            }
+            Ok(_) => return Ok(()),
+            Err(error) => event!(env, Info, "node", "joining: {error}"),
+        }
+        env.sleep(FORMING_PAUSE).await;
     }
 }
 

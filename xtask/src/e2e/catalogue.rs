@@ -38,7 +38,7 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("lifecycle", lifecycle::tell)
         .claims("every node is replaced, the cluster grows and shrinks, and no client sees an error")
         .covers("xtask/src/e2e/lifecycle.rs xtask/src/e2e/load.rs core/pages/ core/hblock/ \
-             core/node/src/bootstrap/ core/node/src/watch/"),
+             core/node/src/bootstrap/ core/node/src/marker/ core/node/src/watch/"),
     Scenario::new("mirror", mirror::tell)
         .claims("SQLite on ext4, a share and a bucket fail over to a second cluster and back, by the runbook")
         .covers("xtask/src/e2e/mirror/ xtask/src/cluster/ tests/mirror/ core/mirror/ \
@@ -218,7 +218,8 @@ pub(super) const USUAL: &[Scenario] = &[
         .covers("xtask/src/e2e/overwrite.rs disk/ core/proxy/src/write/ core/proxy/src/compaction/").heavy(),
     Scenario::new("pools", pools::tell)
         .claims("a node with twelve pools loses, regains, drains and adds one beside a verifying writer")
-        .covers("xtask/src/e2e/pools.rs disk/ core/node/src/bootstrap/ cli/src/pool"),
+        .covers("xtask/src/e2e/pools.rs disk/ core/node/src/bootstrap/ core/node/src/marker/ \
+             cli/src/pool"),
     Scenario::new("space", space::tell)
         .claims("mostly discarded data is freed while no client is connected")
         .covers("xtask/src/e2e/space.rs core/proxy/src/compact core/proxy/src/pacing/ core/node/src/compaction"),

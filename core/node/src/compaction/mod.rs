@@ -21,11 +21,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_env::{Env, GroupId, VirtualDiskId, event};
+use hedgerow_hblock::HBlock;
 use hedgerow_net::GroupClient;
 use hedgerow_pages::GroupReplica;
 use hedgerow_pages::shard::garbage::{self, Candidate};
 use hedgerow_protocol::{LEVEL_STAGING, ROOT_GROUP, RootAnswer, RootQuery};
-use hedgerow_proxy::{Compacted, Compactor};
+use hedgerow_proxy::{Compacted, Compactor, Stalls};
 
 use self::claims::Claims;
 use crate::roles::Running;
@@ -39,13 +40,25 @@ const TURN: Duration = Duration::from_secs(30);
 /// One try to read the disk list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Starts compacting the detached disks of the shards that this node leads. Returns the record of
+/// the compactor's stalled recoveries.
+pub(crate) fn start(running: &Arc<Running>) -> Arc<Stalls> {
+    let (env, groups) = (running.env(), running.groups());
+    let compactor = match running.proxy() {
+        Some(proxy) => proxy.compactor(),
+        None => Compactor::new(env.clone(), groups.rpc().clone(), groups.clone()),
+    };
+    if let Some(background) = running.hblock().as_ref().map(HBlock::background) {
+        compactor.share_limit(Box::new(move |bytes| background.reserve(bytes)));
+    }
+    let stalls = compactor.stalls();
+    let compacting = run(env.clone(), groups.clone(), Arc::clone(running), compactor);
+    env.spawn("compactor", compacting);
+    stalls
+}
+
 /// Compacts detached disks for as long as the node lives.
-pub(crate) async fn run(
-    env: Env,
-    groups: GroupClient,
-    running: Arc<Running>,
-    compactor: Compactor,
-) {
+async fn run(env: Env, groups: GroupClient, running: Arc<Running>, compactor: Compactor) {
     let (compactor, mut flattening) = (Arc::new(compactor), Flattening::default());
     let claims = Claims::default();
     let coder = coding::Coder {

@@ -5,11 +5,10 @@
 
 use std::sync::Arc;
 
-use hedgerow_env::{ByteCount, Env};
+use hedgerow_env::ByteCount;
 use hedgerow_protocol::{Condition, ConditionCause};
 
-use super::{SAMPLE_PERIOD, locked};
-use crate::roles::Running;
+use super::{Conditions, SAMPLE_PERIOD, locked};
 
 /// The node's own files are small, so this margin is for the other writers of the file system.
 /// A file system below ten times this size is nearly full with a tenth left.
@@ -39,10 +38,11 @@ impl DirectorySpace {
 }
 
 /// Runs for as long as the node lives, unless the file system has no size.
-pub(super) async fn watch(env: Env, running: Arc<Running>) {
+pub(super) async fn watch(conditions: Arc<Conditions>) {
+    let env = conditions.running.env();
     while let Some(total) = env.disk().total_bytes("").await.transpose() {
         if let (Ok(total_bytes), Ok(free_bytes)) = (total, env.disk().free_bytes("").await) {
-            *locked(&running.conditions.data_directory) = Some(DirectorySpace {
+            *locked(&conditions.data_directory) = Some(DirectorySpace {
                 free_bytes,
                 total_bytes,
             });

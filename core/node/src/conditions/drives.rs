@@ -5,24 +5,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::{Env, Instant, StoreId};
+use hedgerow_env::{Instant, StoreId};
 use hedgerow_protocol::{
     Condition, ConditionCause, DRIVES_MAX, DriveReport, NodeDrives, PoolPart, SmartVerdict,
 };
 
-use super::locked;
-use crate::roles::Running;
-use crate::stores::Stores;
+use super::{Conditions, locked};
 
 /// Surveys are seconds apart, so after this time the next one is stuck.
 const STALE_AFTER: Duration = Duration::from_mins(2);
 
 /// Tells a node's process where the pools are, and takes the drives that the process finds.
-pub struct DriveReporter {
-    pub(crate) env: Env,
-    pub(crate) stores: Arc<Stores>,
-    pub(crate) running: Arc<Running>,
-}
+pub struct DriveReporter(pub(crate) Arc<Conditions>);
 
 /// Where a part of a pool is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +48,7 @@ impl DriveReporter {
     #[must_use]
     pub fn locations(&self) -> Vec<PartLocation> {
         let mut all = Vec::new();
-        for pool in self.stores.pools() {
+        for pool in self.0.stores.pools() {
             let store = pool.store().filter(|_| pool.failure().is_none());
             let opening = store.map(|store| (store.id(), store.session()));
             let flash = pool.listed.flash.clone().unwrap_or_default();
@@ -74,8 +68,8 @@ impl DriveReporter {
     /// becomes unknown.
     pub fn publish(&self, mut drives: Vec<DriveReport>) {
         drives.truncate(DRIVES_MAX);
-        let taken = Some(self.env.now());
-        *locked(&self.running.conditions.drives) = Survey { taken, drives };
+        let taken = Some(self.0.running.env().now());
+        *locked(&self.0.drives) = Survey { taken, drives };
     }
 }
 

@@ -10,13 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::{Env, Instant, KeyError, event};
-use hedgerow_net::GroupClient;
+use hedgerow_env::{Instant, KeyError, event};
 use hedgerow_protocol::{Condition, ConditionCause, KeyPage, KeyRingId, LEVEL_SERVICES};
 use hedgerow_proxy::{KeyRings, SecretKeys};
 
-use super::locked;
-use crate::roles::Running;
+use super::{Conditions, locked};
 
 /// Pause after a check that passed. A check is usually one call to the key service.
 const CHECK_PERIOD: Duration = Duration::from_secs(15);
@@ -78,7 +76,9 @@ pub(super) fn of_secrets(keys: &SecretKeys, node: &str) -> Option<Condition> {
     Some(condition)
 }
 
-pub(super) async fn watch(env: Env, groups: GroupClient, running: Arc<Running>) {
+pub(super) async fn watch(conditions: Arc<Conditions>) {
+    let running = &conditions.running;
+    let (env, groups) = (running.env(), running.groups());
     let rings = KeyRings::new(env.clone(), groups.clone());
     let mut after = KeyRingId::default();
     loop {
@@ -94,7 +94,7 @@ pub(super) async fn watch(env: Env, groups: GroupClient, running: Arc<Running>) 
             if error.is_none() {
                 (after, pause) = (page.next.unwrap_or_default(), CHECK_PERIOD);
             }
-            let has_changed = locked(&running.conditions.keys).checked(result, env.now());
+            let has_changed = locked(&conditions.keys).checked(result, env.now());
             match error {
                 _ if !has_changed => {}
                 Some(error) => event!(env, Warn, "keys", "keys cannot be unwrapped: {error}"),

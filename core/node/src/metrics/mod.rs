@@ -24,7 +24,9 @@ use hedgerow_protocol::{NodeRecord, SecurityReport};
 
 pub(crate) use status_cache::StatusCache;
 
+use crate::conditions::Conditions;
 use crate::control::ControlPlane;
+use crate::objects::Objects;
 use crate::pools;
 use crate::roles::Running;
 use crate::stores::Stores;
@@ -33,9 +35,10 @@ use crate::stores::Stores;
 pub(crate) struct Sources<'a> {
     pub(crate) env: &'a Env,
     pub(crate) own: &'a NodeRecord,
-    pub(crate) groups: &'a hedgerow_net::GroupClient,
     pub(crate) stores: &'a Stores,
     pub(crate) running: &'a Running,
+    pub(crate) objects: &'a Objects,
+    pub(crate) conditions: &'a Conditions,
     /// `None` until the node serves.
     pub(crate) control: Option<Arc<dyn ControlPlane>>,
     pub(crate) status: &'a Arc<StatusCache>,
@@ -68,8 +71,7 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
     for replica in running.replicas() {
         local::replica(&mut page, node, &*replica);
     }
-    let found =
-        crate::conditions::report(env, sources.groups, (running, sources.stores), sources.own);
+    let found = sources.conditions.report();
     conditions::series(&mut page, node, &found.conditions);
     if let Some(proxy) = running.proxy() {
         io::proxy(&mut page, node, &proxy);
@@ -81,7 +83,7 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
             client_cache::series(&mut page, node, &cache);
         }
     }
-    buckets::events(&mut page, node, env, &running.objects.event_queues());
+    buckets::events(&mut page, node, env, &sources.objects.event_queues());
     if let Some(own) = running.shares() {
         shares::held(&mut page, node, &own.counters());
     }

@@ -1,26 +1,17 @@
-//! [`ObjectFront`]: what the object service and the rest of a node tell each other.
-
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, OnceLock};
+//! What the rest of a node learns from [`Objects`]: its gateways' URLs, its slowest requests, and its
+//! buckets' event queues.
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{NodeMetrics, ObjectEndpoint};
-use hedgerow_proxy::GatewayMeter;
 
+use super::Objects;
 use super::events::{EventQueue, Webhooks};
 
-type QueueReader = Box<dyn Fn() -> Vec<EventQueue> + Send + Sync>;
+impl Objects {
+    pub(crate) fn webhooks(&self) -> &Webhooks {
+        &self.webhooks
+    }
 
-/// The node's webhook sender, its object gateways' URLs and meter, and its buckets' event queues.
-#[derive(Default)]
-pub(crate) struct ObjectFront {
-    pub(crate) webhooks: Webhooks,
-    endpoints: Mutex<BTreeSet<ObjectEndpoint>>,
-    pub(super) queues: OnceLock<QueueReader>,
-    pub(super) meter: OnceLock<Arc<GatewayMeter>>,
-}
-
-impl ObjectFront {
     /// Notes a gateway. If it listens on every address, `advertised` names the host.
     pub(crate) fn add_endpoint(&self, protocol: &str, url: &str, advertised: &str) {
         let url = match url.split_once("://") {
@@ -44,12 +35,11 @@ impl ObjectFront {
 
     /// The slowest requests to `bucket` that the node's gateways have timed.
     pub(crate) fn slow_requests(&self, bucket: VirtualDiskId) -> NodeMetrics {
-        let meter = self.meter.get();
-        meter.map_or_else(NodeMetrics::default, |meter| meter.slow_requests(bucket))
+        self.meter.slow_requests(bucket)
     }
 
     /// Those of the held buckets that have undelivered events.
     pub(crate) fn event_queues(&self) -> Vec<EventQueue> {
-        self.queues.get().map_or_else(Vec::new, |read| read())
+        self.holder.event_queues()
     }
 }

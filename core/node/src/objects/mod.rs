@@ -26,7 +26,8 @@ mod router;
 mod timing;
 mod visits;
 
-use std::sync::{Arc, Weak};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -35,13 +36,13 @@ use hedgerow_namespace::{Account, ObjectService, ObjectStore};
 use hedgerow_net::{GroupClient, GroupError, Rpc, ServiceId};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, BucketEntry, ClassRecord, DestinationView, IoKind, NewBucket,
-    ObjectAction, ObjectError, ObjectReply, Principal, RequestTrace, SERVICE_OBJECTS,
+    ObjectAction, ObjectEndpoint, ObjectError, ObjectReply, Principal, RequestTrace,
+    SERVICE_OBJECTS,
 };
 use hedgerow_proxy::{Gate, GatewayMeter};
 
 use self::catalog::Catalog;
-use self::events::Destinations;
-pub(crate) use self::front::ObjectFront;
+use self::events::{Destinations, Webhooks};
 use self::holder::Holder;
 pub(crate) use self::holder::any_proxy;
 pub(crate) use self::holding::{IF_QUIET, QUIET_TIME};
@@ -104,28 +105,29 @@ pub(crate) struct Objects {
     gated: Option<ObjectStore>,
     router: Arc<Router>,
     holder: Arc<Holder>,
+    webhooks: Webhooks,
+    meter: Arc<GatewayMeter>,
+    /// The URLs of the node's object gateways.
+    endpoints: Mutex<BTreeSet<ObjectEndpoint>>,
 }
 
 impl Objects {
     /// Serves other nodes from now on. Starts no task.
     pub(crate) fn new(parts: &Parts<'_>) -> Self {
-        let (catalog, front) = (Arc::new(Catalog::new(parts)), &parts.running.objects);
+        let (catalog, webhooks) = (Arc::new(Catalog::new(parts)), Webhooks::default());
         let destinations = Destinations {
             catalog: Arc::clone(&catalog),
-            webhooks: front.webhooks.clone(),
+            webhooks: webhooks.clone(),
         };
         let holder = Holder::new(parts, destinations);
-        let weak = Arc::downgrade(&holder);
-        let queues = move || weak.upgrade().map_or_else(Vec::new, |it| it.event_queues());
-        front.queues.get_or_init(|| Box::new(queues));
         let account = parts.env.client_memory().account_for_peers();
         let directory = Arc::clone(parts.groups.directory());
         let endpoint = endpoint::ObjectEndpoint::new(Arc::clone(&holder), directory, account);
         (parts.rpc).serve(ServiceId(SERVICE_OBJECTS), Arc::new(endpoint));
         let router = Arc::new(Router::new(parts, Arc::clone(&holder), Peers::new(parts)));
-        let meter = || GatewayMeter::new(parts.env.clone(), parts.node);
+        let meter = GatewayMeter::new(parts.env.clone(), parts.node);
         let service = Service {
-            meter: Arc::clone(front.meter.get_or_init(meter)),
+            meter: Arc::clone(&meter),
             router: Arc::clone(&router),
             catalog,
             gate: None,
@@ -139,6 +141,9 @@ impl Objects {
             store: ObjectStore::new(parts.env.clone(), Arc::new(service)),
             router,
             holder,
+            webhooks,
+            meter,
+            endpoints: Mutex::default(),
         }
     }
 

@@ -34,7 +34,7 @@ impl Peers {
         Self {
             env: parts.env.clone(),
             directory: Arc::clone(parts.groups.directory()),
-            forwarding: Arc::clone(&parts.running.forwarding),
+            forwarding: Arc::clone(parts.running.forwarding()),
         }
     }
 

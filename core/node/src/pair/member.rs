@@ -15,12 +15,11 @@ use hedgerow_protocol::{
 };
 use hedgerow_proxy::{Gate, Proxy};
 
-use super::Pair;
 use super::connections::Connections;
 use super::route_keeper::RouteKeeper;
 use super::watch::{Watch, takeover_wait};
+use super::{Pair, Served};
 use crate::config::pair::PairConfig;
-use crate::roles::Running;
 
 /// So a lease outlasts a heartbeat that is slow, or two that are lost.
 const HEARTBEATS_PER_LEASE: u32 = 4;
@@ -66,7 +65,7 @@ pub(super) struct Member {
     pub(super) is_leaving: bool,
     connections: Connections,
     proxy: Proxy,
-    running: Arc<Running>,
+    served: Served,
     watch: Watch,
     keeper: Option<Arc<RouteKeeper>>,
     tenure: Option<Tenure>,
@@ -79,7 +78,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn new(pair: &Pair, proxy: Proxy, running: Arc<Running>) -> Self {
+    pub(super) fn new(pair: &Pair, proxy: Proxy, served: Served) -> Self {
         Self {
             env: proxy.env().clone(),
             config: pair.config.clone(),
@@ -88,7 +87,7 @@ impl Member {
             is_leaving: false,
             connections: pair.connections.clone(),
             proxy,
-            running,
+            served,
             watch: Watch::new(pair.config.lease / HEARTBEATS_PER_LEASE),
             keeper: pair.keeper.clone(),
             tenure: None,
@@ -274,7 +273,7 @@ impl Member {
 
     /// Settles and releases the shares and the disks of this node's clients.
     async fn release(&self) {
-        let (volumes, shares) = (self.running.volumes(), self.running.shares());
+        let Served { volumes, shares } = &self.served;
         let mut disks = self.proxy.attached();
         disks.retain(|disk| volumes.as_ref().is_some_and(|all| all.uses(disk)));
         let detached = join_all(disks.iter().map(|disk| self.proxy.detach(disk)));

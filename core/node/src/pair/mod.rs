@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use hedgerow_env::{Drain, Env};
 use hedgerow_protocol::{Condition, ConditionCause};
-use hedgerow_proxy::{Gate, Proxy};
+use hedgerow_proxy::{Gate, Proxy, Volumes};
 
 use self::connections::Connections;
 use self::member::{DRAIN_TIMEOUT, HANDOVER_PAUSE, Member};
@@ -22,7 +22,13 @@ use self::route::Trouble;
 use self::route_keeper::RouteKeeper;
 use crate::config::pair::PairConfig;
 use crate::config::route::RouteConfig;
-use crate::roles::Running;
+use crate::shares::Shares;
+
+/// The disks and shares of a node's clients, which a handover releases.
+pub(crate) struct Served {
+    pub(crate) volumes: Option<Volumes>,
+    pub(crate) shares: Option<Shares>,
+}
 
 /// One node's part in a pair.
 pub(crate) struct Pair {
@@ -58,9 +64,9 @@ impl Pair {
     }
 
     /// Takes part until [`Pair::leave`].
-    pub(crate) async fn run(self: Arc<Self>, proxy: Proxy, running: Arc<Running>) {
+    pub(crate) async fn run(self: Arc<Self>, proxy: Proxy, served: Served) {
         let env = proxy.env().clone();
-        *self.member.lock().await = Some(Member::new(&self, proxy, running));
+        *self.member.lock().await = Some(Member::new(&self, proxy, served));
         if let Some(keeper) = &self.keeper {
             env.spawn("pair-route", Arc::clone(keeper).run(self.gate.clone()));
         }

@@ -23,7 +23,7 @@ use hedgerow_protocol::{
     WatchReport,
 };
 
-use crate::roles::Running;
+use crate::conditions::Conditions;
 use crate::stores::Stores;
 use clocks::{Clocks, Heard};
 use watcher::{Answer, Watcher};
@@ -90,7 +90,8 @@ async fn round(
 pub(crate) async fn watch_peers(
     env: Env,
     groups: GroupClient,
-    (stores, running): (Arc<Stores>, Arc<Running>),
+    stores: Arc<Stores>,
+    conditions: Arc<Conditions>,
     down_after: Duration,
 ) {
     let mut watcher = Watcher::new(stores.node, down_after);
@@ -112,11 +113,7 @@ pub(crate) async fn watch_peers(
         if let Some(report) = watcher.observe(env.now(), &view, &answers, &own) {
             send(&env, &groups, report);
         }
-        *running
-            .conditions
-            .silent_peers
-            .lock()
-            .expect("no panic under this lock") = watcher.silent();
+        conditions.set_silent_peers(watcher.silent());
     }
 }
 

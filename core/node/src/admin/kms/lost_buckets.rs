@@ -14,9 +14,9 @@ use hedgerow_protocol::{
 
 use super::Kms;
 use crate::admin::secrets::unavailable;
-use crate::control::AdminError;
+use crate::conditions::Conditions;
+use crate::control::{AdminError, RootReplica};
 use crate::objects::bucket_keys;
-use crate::roles::Running;
 
 /// A pass usually costs the root's leader one read of its own state.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -31,13 +31,14 @@ struct BucketKeyCache {
 }
 
 impl Kms {
-    /// Keeps the conditions of such buckets in `running`, while this node leads the root.
+    /// Reports such buckets to `conditions`, while this node leads the root.
     pub(crate) fn watch_bucket_keys(
         self: Arc<Self>,
-        running: Arc<Running>,
+        root: RootReplica,
+        conditions: Arc<Conditions>,
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (root, mut known) = (running.root_finder(), BucketKeyCache::default());
+            let mut known = BucketKeyCache::default();
             loop {
                 self.env.sleep(PERIOD).await;
                 let leads = root().is_some_and(|replica| replica.leadership().is_leader);
@@ -46,11 +47,7 @@ impl Kms {
                     _ => Ok(Vec::new()),
                 };
                 if let Ok(found) = found {
-                    *running
-                        .conditions
-                        .buckets
-                        .lock()
-                        .expect("no panic under this lock") = found;
+                    conditions.set_lost_bucket_keys(found);
                 }
             }
         })
