@@ -50,29 +50,35 @@ pub(super) struct Buckets {
     webhooks: Webhooks,
 }
 
+/// What [`Buckets`] is built from.
+pub(super) struct Parts<'a> {
+    pub(super) cluster: &'a Arc<ClusterClient>,
+    pub(super) lookup: &'a Arc<Lookup>,
+    pub(super) secrets: &'a Arc<Secrets>,
+    pub(super) holders: &'a Arc<Holders>,
+    pub(super) guards: &'a Arc<BucketGuards>,
+    pub(super) surveyor: &'a Arc<Surveyor>,
+    pub(super) disks: &'a Arc<Disks>,
+    pub(super) snapshots: &'a Arc<Snapshots>,
+    pub(super) kms: &'a Arc<Kms>,
+    pub(super) webhooks: Webhooks,
+}
+
 impl Buckets {
-    pub(super) fn new(
-        (cluster, lookup): (&Arc<ClusterClient>, &Arc<Lookup>),
-        secrets: &Arc<Secrets>,
-        (holders, guards): (&Arc<Holders>, &Arc<BucketGuards>),
-        surveyor: &Arc<Surveyor>,
-        (disks, snapshots): (&Arc<Disks>, &Arc<Snapshots>),
-        kms: &Arc<Kms>,
-        webhooks: Webhooks,
-    ) -> Arc<Self> {
+    pub(super) fn new(parts: Parts<'_>) -> Arc<Self> {
         Arc::new(Self {
-            env: cluster.env().clone(),
-            groups: cluster.groups().clone(),
-            cluster: Arc::clone(cluster),
-            lookup: Arc::clone(lookup),
-            secrets: Arc::clone(secrets),
-            holders: Arc::clone(holders),
-            guards: Arc::clone(guards),
-            surveyor: Arc::clone(surveyor),
-            disks: Arc::clone(disks),
-            snapshots: Arc::clone(snapshots),
-            kms: Arc::clone(kms),
-            webhooks,
+            env: parts.cluster.env().clone(),
+            groups: parts.cluster.groups().clone(),
+            cluster: Arc::clone(parts.cluster),
+            lookup: Arc::clone(parts.lookup),
+            secrets: Arc::clone(parts.secrets),
+            holders: Arc::clone(parts.holders),
+            guards: Arc::clone(parts.guards),
+            surveyor: Arc::clone(parts.surveyor),
+            disks: Arc::clone(parts.disks),
+            snapshots: Arc::clone(parts.snapshots),
+            kms: Arc::clone(parts.kms),
+            webhooks: parts.webhooks,
         })
     }
 

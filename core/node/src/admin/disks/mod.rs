@@ -181,28 +181,33 @@ fn create_command(new: NewDisk) -> RootCommand {
     }
 }
 
+/// What [`Disks`] is built from.
+pub(super) struct Parts<'a> {
+    pub(super) cluster: &'a Arc<ClusterClient>,
+    pub(super) lookup: &'a Arc<Lookup>,
+    pub(super) secrets: &'a Arc<Secrets>,
+    pub(super) access: &'a Arc<Access>,
+    pub(super) holders: &'a Arc<Holders>,
+    pub(super) guards: &'a Arc<BucketGuards>,
+    pub(super) surveyor: &'a Arc<Surveyor>,
+    pub(super) tasks: &'a Arc<Tasks>,
+    pub(super) catalog: Option<Volumes>,
+}
+
 impl Disks {
-    pub(super) fn new(
-        (cluster, lookup): (&Arc<ClusterClient>, &Arc<Lookup>),
-        secrets: &Arc<Secrets>,
-        access: &Arc<Access>,
-        (holders, guards): (&Arc<Holders>, &Arc<BucketGuards>),
-        surveyor: &Arc<Surveyor>,
-        tasks: &Arc<Tasks>,
-        catalog: Option<Volumes>,
-    ) -> Arc<Self> {
+    pub(super) fn new(parts: Parts<'_>) -> Arc<Self> {
         Arc::new(Self {
-            env: cluster.env().clone(),
-            groups: cluster.groups().clone(),
-            cluster: Arc::clone(cluster),
-            lookup: Arc::clone(lookup),
-            secrets: Arc::clone(secrets),
-            access: Arc::clone(access),
-            holders: Arc::clone(holders),
-            guards: Arc::clone(guards),
-            surveyor: Arc::clone(surveyor),
-            tasks: Arc::clone(tasks),
-            catalog,
+            env: parts.cluster.env().clone(),
+            groups: parts.cluster.groups().clone(),
+            cluster: Arc::clone(parts.cluster),
+            lookup: Arc::clone(parts.lookup),
+            secrets: Arc::clone(parts.secrets),
+            access: Arc::clone(parts.access),
+            holders: Arc::clone(parts.holders),
+            guards: Arc::clone(parts.guards),
+            surveyor: Arc::clone(parts.surveyor),
+            tasks: Arc::clone(parts.tasks),
+            catalog: parts.catalog,
             clearing: Clearing::default(),
         })
     }

@@ -41,30 +41,36 @@ pub(super) struct Health {
     catalog: Option<Volumes>,
 }
 
+/// What [`Health`] is built from.
+pub(super) struct Parts<'a> {
+    pub(super) cluster: &'a Arc<ClusterClient>,
+    pub(super) lookup: &'a Arc<Lookup>,
+    pub(super) secrets: &'a Arc<Secrets>,
+    pub(super) access: &'a Arc<Access>,
+    pub(super) surveyor: &'a Arc<Surveyor>,
+    pub(super) nodes: &'a Arc<Nodes>,
+    pub(super) disks: &'a Arc<Disks>,
+    pub(super) backups: &'a Arc<Backups>,
+    pub(super) damage: &'a Arc<Damage>,
+    pub(super) catalog: Option<Volumes>,
+}
+
 impl Health {
-    pub(super) fn new(
-        (cluster, lookup): (&Arc<ClusterClient>, &Arc<Lookup>),
-        (secrets, access): (&Arc<Secrets>, &Arc<Access>),
-        surveyor: &Arc<Surveyor>,
-        (nodes, disks): (&Arc<Nodes>, &Arc<Disks>),
-        backups: &Arc<Backups>,
-        damage: &Arc<Damage>,
-        catalog: Option<Volumes>,
-    ) -> Arc<Self> {
+    pub(super) fn new(parts: Parts<'_>) -> Arc<Self> {
         Arc::new(Self {
-            env: cluster.env().clone(),
-            rpc: cluster.rpc().clone(),
-            groups: cluster.groups().clone(),
-            cluster: Arc::clone(cluster),
-            lookup: Arc::clone(lookup),
-            secrets: Arc::clone(secrets),
-            access: Arc::clone(access),
-            surveyor: Arc::clone(surveyor),
-            nodes: Arc::clone(nodes),
-            disks: Arc::clone(disks),
-            backups: Arc::clone(backups),
-            damage: Arc::clone(damage),
-            catalog,
+            env: parts.cluster.env().clone(),
+            rpc: parts.cluster.rpc().clone(),
+            groups: parts.cluster.groups().clone(),
+            cluster: Arc::clone(parts.cluster),
+            lookup: Arc::clone(parts.lookup),
+            secrets: Arc::clone(parts.secrets),
+            access: Arc::clone(parts.access),
+            surveyor: Arc::clone(parts.surveyor),
+            nodes: Arc::clone(parts.nodes),
+            disks: Arc::clone(parts.disks),
+            backups: Arc::clone(parts.backups),
+            damage: Arc::clone(parts.damage),
+            catalog: parts.catalog,
         })
     }
 }

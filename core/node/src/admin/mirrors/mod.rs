@@ -43,27 +43,32 @@ pub(super) struct Mirrors {
     damage: Arc<Damage>,
 }
 
+/// What [`Mirrors`] is built from.
+pub(super) struct Parts<'a> {
+    pub(super) cluster: &'a Arc<ClusterClient>,
+    pub(super) lookup: &'a Arc<Lookup>,
+    pub(super) peers: &'a Arc<Peers>,
+    pub(super) holders: &'a Arc<Holders>,
+    pub(super) guards: &'a Arc<BucketGuards>,
+    pub(super) surveyor: &'a Arc<Surveyor>,
+    pub(super) disks: &'a Arc<Disks>,
+    pub(super) snapshots: &'a Arc<Snapshots>,
+    pub(super) damage: &'a Arc<Damage>,
+}
+
 impl Mirrors {
-    pub(super) fn new(
-        (cluster, lookup): (&Arc<ClusterClient>, &Arc<Lookup>),
-        peers: &Arc<Peers>,
-        (holders, guards): (&Arc<Holders>, &Arc<BucketGuards>),
-        surveyor: &Arc<Surveyor>,
-        disks: &Arc<Disks>,
-        snapshots: &Arc<Snapshots>,
-        damage: &Arc<Damage>,
-    ) -> Arc<Self> {
+    pub(super) fn new(parts: &Parts<'_>) -> Arc<Self> {
         Arc::new(Self {
-            env: cluster.env().clone(),
-            cluster: Arc::clone(cluster),
-            lookup: Arc::clone(lookup),
-            peers: Arc::clone(peers),
-            holders: Arc::clone(holders),
-            guards: Arc::clone(guards),
-            surveyor: Arc::clone(surveyor),
-            disks: Arc::clone(disks),
-            snapshots: Arc::clone(snapshots),
-            damage: Arc::clone(damage),
+            env: parts.cluster.env().clone(),
+            cluster: Arc::clone(parts.cluster),
+            lookup: Arc::clone(parts.lookup),
+            peers: Arc::clone(parts.peers),
+            holders: Arc::clone(parts.holders),
+            guards: Arc::clone(parts.guards),
+            surveyor: Arc::clone(parts.surveyor),
+            disks: Arc::clone(parts.disks),
+            snapshots: Arc::clone(parts.snapshots),
+            damage: Arc::clone(parts.damage),
         })
     }
 

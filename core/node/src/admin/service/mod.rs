@@ -30,12 +30,12 @@ pub(crate) use self::scheduler::Scheduler;
 use self::transfers::AuditedTransfers;
 use crate::admin::access::Access;
 use crate::admin::backups::Backups;
-use crate::admin::buckets::Buckets;
+use crate::admin::buckets::{self, Buckets};
 use crate::admin::cluster::{ClusterClient, shortened};
 use crate::admin::damage::Damage;
-use crate::admin::disks::Disks;
+use crate::admin::disks::{self, Disks};
 use crate::admin::guards::BucketGuards;
-use crate::admin::health::Health;
+use crate::admin::health::{self, Health};
 use crate::admin::holders::Holders;
 use crate::admin::kms::Kms;
 use crate::admin::lookup::Lookup;
@@ -48,7 +48,7 @@ use crate::admin::snapshots::Snapshots;
 use crate::admin::survey::Surveyor;
 use crate::admin::tasks::Tasks;
 use crate::admin::tenancy::Tenancy;
-use crate::admin::trash::Trash;
+use crate::admin::trash::{self, Trash};
 use crate::control::AdminError;
 use crate::mirroring::MirrorDriver;
 
@@ -97,32 +97,37 @@ impl AdminService {
         let surveyor = Surveyor::new(&cluster, &lookup);
         let nodes = Nodes::new(&cluster, &lookup, &surveyor, parts.metadata_directory);
         let tasks = Tasks::new(&cluster, &lookup, &surveyor, &nodes);
-        let disks = Disks::new(
-            (&cluster, &lookup), &secrets, &access, (&holders, &guards), &surveyor, &tasks,
-            parts.catalog.clone(),
-        );
+        let disks = Disks::new(disks::Parts {
+            cluster: &cluster, lookup: &lookup, secrets: &secrets, access: &access,
+            holders: &holders, guards: &guards, surveyor: &surveyor, tasks: &tasks,
+            catalog: parts.catalog.clone(),
+        });
         let snapshots = Snapshots::new(
             &cluster, &lookup, &access, &holders, &guards, &surveyor, &disks,
         );
-        let trash =
-            Trash::new((&cluster, &lookup), &access, &guards, &surveyor, (&nodes, &disks));
+        let trash = Trash::new(&trash::Parts {
+            cluster: &cluster, lookup: &lookup, access: &access, guards: &guards,
+            surveyor: &surveyor, nodes: &nodes, disks: &disks,
+        });
         let kms = Kms::new(&cluster, &lookup, &secrets, &pki, &peers, &holders, &surveyor);
         let backups =
             Backups::new(&cluster, &lookup, &secrets, &holders, &tasks, &kms, parts.inspector);
-        let buckets = Buckets::new(
-            (&cluster, &lookup), &secrets, (&holders, &guards), &surveyor, (&disks, &snapshots),
-            &kms, parts.webhooks,
-        );
+        let buckets = Buckets::new(buckets::Parts {
+            cluster: &cluster, lookup: &lookup, secrets: &secrets, holders: &holders,
+            guards: &guards, surveyor: &surveyor, disks: &disks, snapshots: &snapshots, kms: &kms,
+            webhooks: parts.webhooks,
+        });
         let tenancy = Tenancy::new(&cluster, &lookup, &peers, &surveyor, &disks, &buckets);
         let damage = Damage::new(&cluster, &lookup, &holders, &surveyor);
-        let health = Health::new(
-            (&cluster, &lookup), (&secrets, &access), &surveyor, (&nodes, &disks), &backups,
-            &damage, parts.catalog,
-        );
-        let mirrors = Mirrors::new(
-            (&cluster, &lookup), &peers, (&holders, &guards), &surveyor, &disks, &snapshots,
-            &damage,
-        );
+        let health = Health::new(health::Parts {
+            cluster: &cluster, lookup: &lookup, secrets: &secrets, access: &access,
+            surveyor: &surveyor, nodes: &nodes, disks: &disks, backups: &backups, damage: &damage,
+            catalog: parts.catalog,
+        });
+        let mirrors = Mirrors::new(&crate::admin::mirrors::Parts {
+            cluster: &cluster, lookup: &lookup, peers: &peers, holders: &holders, guards: &guards,
+            surveyor: &surveyor, disks: &disks, snapshots: &snapshots, damage: &damage,
+        });
         let mirror_driver = MirrorDriver::new(
             env.clone(), groups.clone(), parts.proxy, parts.secret_keys,
             Arc::<Mirrors>::clone(&mirrors),

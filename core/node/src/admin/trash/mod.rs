@@ -44,24 +44,29 @@ pub(crate) struct Trash {
     disks: Arc<Disks>,
 }
 
+/// What [`Trash`] is built from.
+pub(super) struct Parts<'a> {
+    pub(super) cluster: &'a Arc<ClusterClient>,
+    pub(super) lookup: &'a Arc<Lookup>,
+    pub(super) access: &'a Arc<Access>,
+    pub(super) guards: &'a Arc<BucketGuards>,
+    pub(super) surveyor: &'a Arc<Surveyor>,
+    pub(super) nodes: &'a Arc<Nodes>,
+    pub(super) disks: &'a Arc<Disks>,
+}
+
 impl Trash {
-    pub(super) fn new(
-        (cluster, lookup): (&Arc<ClusterClient>, &Arc<Lookup>),
-        access: &Arc<Access>,
-        guards: &Arc<BucketGuards>,
-        surveyor: &Arc<Surveyor>,
-        (nodes, disks): (&Arc<Nodes>, &Arc<Disks>),
-    ) -> Arc<Self> {
+    pub(super) fn new(parts: &Parts<'_>) -> Arc<Self> {
         Arc::new(Self {
-            env: cluster.env().clone(),
-            groups: cluster.groups().clone(),
-            cluster: Arc::clone(cluster),
-            lookup: Arc::clone(lookup),
-            access: Arc::clone(access),
-            guards: Arc::clone(guards),
-            surveyor: Arc::clone(surveyor),
-            nodes: Arc::clone(nodes),
-            disks: Arc::clone(disks),
+            env: parts.cluster.env().clone(),
+            groups: parts.cluster.groups().clone(),
+            cluster: Arc::clone(parts.cluster),
+            lookup: Arc::clone(parts.lookup),
+            access: Arc::clone(parts.access),
+            guards: Arc::clone(parts.guards),
+            surveyor: Arc::clone(parts.surveyor),
+            nodes: Arc::clone(parts.nodes),
+            disks: Arc::clone(parts.disks),
         })
     }
 
