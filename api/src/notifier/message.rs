@@ -2,6 +2,7 @@
 
 use hedgerow_admin::{Alert, FiringAlert, SCHEMA_VERSION, Severity};
 use hedgerow_env::WallTime;
+use quick_xml::escape::partial_escape;
 use serde::Serialize;
 
 /// The keys of one message's alerts, so that they fit in the webhook's record.
@@ -107,12 +108,8 @@ impl<'a> Message<'a> {
             cluster,
             node,
             time: time.to_string(),
-            // Chat services read these three as markup, such as `<!channel>`.
-            text: lines
-                .join("\n")
-                .replace('&', "&amp;")
-                .replace('<', "&lt;")
-                .replace('>', "&gt;"),
+            // Chat services read `&`, `<` and `>` as markup, such as `<!channel>`.
+            text: partial_escape(lines.join("\n")).into_owned(),
             manual_url,
             firing,
             started,

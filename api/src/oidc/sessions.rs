@@ -45,10 +45,7 @@ fn affixes(claims: &Value) -> (String, String) {
             .map(allowed),
     );
     let hash = Sha256::digest(text("sub").unwrap_or_default());
-    (
-        format!("{CREATOR}.{user}."),
-        hash[..6].iter().map(|byte| format!("{byte:02x}")).collect(),
-    )
+    (format!("{CREATOR}.{user}."), hex::encode(&hash[..6]))
 }
 
 /// Returns the new token's secret.

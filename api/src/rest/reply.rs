@@ -7,6 +7,7 @@ use axum::http::header::{CACHE_CONTROL, LOCATION, WARNING};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hedgerow_admin::Task;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -14,6 +15,13 @@ use super::PREFIX;
 
 /// Of the texts of all `Warning` headers, so that a response's head fits the usual 8 KiB.
 const WARNINGS_BYTES_MAX: usize = 6 << 10;
+
+/// All but the unreserved characters of RFC 3986 2.3.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 /// An answer with a `Location`, and with a `Warning` header for each of its body's `warnings`. It
 /// has no `Debug`, since the body may hold a secret.
@@ -89,13 +97,8 @@ pub(super) fn with_warnings(answer: impl IntoResponse, warnings: &[String]) -> R
     response
 }
 
-/// Encodes all but the unreserved characters of RFC 3986 2.3.
 pub(super) fn percent_encoded(segment: &str) -> String {
-    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    segment.bytes().map(encode).collect()
+    utf8_percent_encode(segment, ENCODED).to_string()
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use hedgerow_env::{Backoff, BoxFuture, Env};
 use http_body_util::Full;
 use hyper::{Method, Request, StatusCode};
 use md5::{Digest as _, Md5};
+use quick_xml::escape::unescape;
 
 use super::http::Client;
 use super::signature::{self, Signed};
@@ -105,7 +106,11 @@ fn parse_listing(xml: &str, prefix: &str) -> Option<(Vec<Listed>, Option<String>
     }
     let token = match element(xml, "IsTruncated")? {
         "false" => None,
-        _ => Some(element(xml, "NextContinuationToken")?.replace("&amp;", "&")),
+        _ => Some(
+            unescape(element(xml, "NextContinuationToken")?)
+                .ok()?
+                .into_owned(),
+        ),
     };
     Some((files, token))
 }

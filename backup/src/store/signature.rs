@@ -1,9 +1,17 @@
 //! AWS Signature Version 4, in the `Authorization` header. Pure.
 
 use hedgerow_protocol::S3Access;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::hmac;
 
 use crate::object::Hash;
+
+/// All but the unreserved characters of RFC 3986 2.3, as Signature Version 4 requires.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 /// What a signature covers.
 pub(super) struct Signed<'a> {
@@ -20,13 +28,8 @@ pub(super) struct Signed<'a> {
 
 /// The canonical form of a query whose names are in ascending order.
 pub(super) fn query(pairs: &[(&str, &str)]) -> String {
-    let encoded = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    let pair = |(name, value): &(&str, &str)| {
-        format!("{name}={}", value.bytes().map(encoded).collect::<String>())
-    };
+    let pair =
+        |(name, value): &(&str, &str)| format!("{name}={}", utf8_percent_encode(value, ENCODED));
     pairs.iter().map(pair).collect::<Vec<_>>().join("&")
 }
 

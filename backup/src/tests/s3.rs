@@ -104,12 +104,12 @@ async fn a_list_follows_its_pages_and_is_never_taken_in_part() {
     let more = "<IsTruncated>true</IsTruncated>";
     let first = page(
         "a",
-        &format!("{more}<NextContinuationToken>x/=</NextContinuationToken>"),
+        &format!("{more}<NextContinuationToken>x/&#43;&amp;=</NextContinuationToken>"),
     );
     let (store, lines) = scripted(vec![first, page("b", "<IsTruncated>false</IsTruncated>")]).await;
     let names = store.list("f").await.unwrap().into_iter();
     assert_eq!(names.map(|file| file.name).collect::<Vec<_>>(), ["a", "b"]);
-    let second = "GET /b?continuation-token=x%2F%3D&list-type=2&prefix=p%2Ff%2F HTTP/1.1";
+    let second = "GET /b?continuation-token=x%2F%2B%26%3D&list-type=2&prefix=p%2Ff%2F HTTP/1.1";
     assert_eq!(lines.lock().unwrap()[1], second);
     for wrong in [page("a", more), response(200, "<html></html>")] {
         scripted(vec![wrong]).await.0.list("f").await.unwrap_err();

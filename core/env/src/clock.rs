@@ -6,6 +6,7 @@ use std::ops::{Add, Sub};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chrono::{DateTime, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 
 use crate::BoxFuture;
@@ -69,31 +70,15 @@ impl Sub<Duration> for Instant {
 )]
 pub struct WallTime(pub u64);
 
-/// As RFC 3339 has it, in UTC: `2026-11-22T14:03:05.123Z`.
+/// As RFC 3339 has it, in UTC: `2026-11-22T14:03:05.123Z`. A time after the year 262142, where
+/// the calendar ends, is written as that end.
 impl std::fmt::Display for WallTime {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (seconds, milliseconds) = (self.0 / 1000, self.0 % 1000);
-        let (days, second) = (seconds / 86_400, seconds % 86_400);
-        // Civil date from days since 1970-01-01 (Howard Hinnant's `civil_from_days`, years 0 to 9999).
-        let shifted = days + 719_468;
-        let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-        let year_of_era =
-            (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let shifted_month = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-        let month = if shifted_month < 10 {
-            shifted_month + 3
-        } else {
-            shifted_month - 9
-        };
-        let year = year_of_era + era * 400 + u64::from(month <= 2);
-        let (hour, minute) = (second / 3600, second / 60 % 60);
-        let second = second % 60;
-        write!(
-            formatter,
-            "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milliseconds:03}Z"
-        )
+        let time = i64::try_from(self.0)
+            .ok()
+            .and_then(DateTime::from_timestamp_millis);
+        let time = time.unwrap_or(DateTime::<Utc>::MAX_UTC);
+        formatter.write_str(&time.to_rfc3339_opts(SecondsFormat::Millis, true))
     }
 }
 
@@ -158,6 +143,10 @@ mod tests {
         assert_eq!(
             WallTime(1_795_356_185_123).to_string(),
             "2026-11-22T14:03:05.123Z"
+        );
+        assert_eq!(
+            WallTime(u64::MAX).to_string(),
+            "+262142-12-31T23:59:59.999Z"
         );
     }
 }

@@ -166,11 +166,10 @@ fn parity_is_that_of_the_documented_cauchy_matrix() {
 fn a_parity_fragment_has_its_golden_bytes() {
     let whole = blob(Scheme::TwoPlusOne, &[3, 2]);
     let (header, payload) = encode(&whole.0, &whole.1).remove(2);
-    let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|it| format!("{it:02x}")));
     let lines = format!(
         "{}\n{}\n",
-        hex(&hedgerow_protocol::encode(&header)),
-        hex(&payload)
+        hex::encode(hedgerow_protocol::encode(&header)),
+        hex::encode(payload)
     );
     assert_eq!(lines, include_str!("../golden/fragment.txt"));
 }

@@ -341,12 +341,8 @@ fn the_format_is_frozen() {
             &[b"abc"],
         );
         cache.close().await;
-        let hex = |path: &String| {
-            let bytes = disk.content(path).into_iter();
-            let digits: Vec<String> = bytes.map(|byte| format!("{byte:02x}")).collect();
-            format!("{path} {}", digits.concat())
-        };
-        let files: Vec<String> = disk.paths("cache/").iter().map(hex).collect();
+        let line = |path: &String| format!("{path} {}", hex::encode(disk.content(path)));
+        let files: Vec<String> = disk.paths("cache/").iter().map(line).collect();
         assert_eq!(files.join("\n"), include_str!("golden.txt").trim_end());
     });
 }

@@ -37,10 +37,6 @@ const PLACE: Place = Place {
     is_aligned: false,
 };
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 #[test]
 fn golden_entry() {
     let golden = [
@@ -50,7 +46,7 @@ fn golden_entry() {
         "05000000 07000000 01000000 7b8d2d5bf061fe32 6f776e6572",
     ];
     assert_eq!(
-        hex(&encode_meta(STORE, PLACE, &meta())),
+        hex::encode(encode_meta(STORE, PLACE, &meta())),
         golden.concat().replace(' ', "")
     );
 }
@@ -83,7 +79,7 @@ fn the_first_grain_follows_the_ordinal() {
         ..PLACE
     };
     let bytes = encode_meta(STORE, place, &meta());
-    assert_eq!(hex(&bytes[12..16]), "08000901");
+    assert_eq!(hex::encode(&bytes[12..16]), "08000901");
     assert_eq!(decode_meta(STORE, 7, &bytes).unwrap().place, place);
 }
 
@@ -98,7 +94,10 @@ fn dead_maps_and_footers_verify() {
         },
     };
     let dead = encode_dead(STORE, 7, &map);
-    assert_eq!(hex(&dead[32..50]), "020000000300000005010020000000000600");
+    assert_eq!(
+        hex::encode(&dead[32..50]),
+        "020000000300000005010020000000000600"
+    );
     assert_eq!(decode_dead(STORE, 7, &dead), Some(map));
     assert_eq!(decode_dead(STORE, 6, &dead), None);
     let entries = encode_meta(STORE, PLACE, &meta());

@@ -665,7 +665,6 @@ fn golden_frame() {
     let (path, offset) = file_of(position);
     let start = crate::codec::narrow(offset) - format::FRAME_HEADER_BYTES;
     let bytes = &world.disk().content(&path)[start..start + 128];
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     // Frame header, record header, the record's own header and payload: docs/format/journal.md.
     let golden = [
         "48474a4602000000000000000000000001000000000000000200000000000000",
@@ -675,7 +674,7 @@ fn golden_frame() {
         "0100000000000000",
         "01000000000000000707070707070707",
     ];
-    assert_eq!(hex, golden.concat());
+    assert_eq!(hex::encode(bytes), golden.concat());
 }
 
 /// Frames of version 1 had the store's number where a note stands now.
@@ -687,8 +686,7 @@ fn a_frame_without_a_note_is_read() {
                   35070a4f0001080010000000030000000100000000000000ceb21295cf820c1e\
                   0100000000000000\
                   01000000000000000707070707070707";
-    let byte = |at| u8::from_str_radix(&golden[at..at + 2], 16).unwrap();
-    let mut bytes: Vec<u8> = (0..golden.len()).step_by(2).map(byte).collect();
+    let mut bytes = hex::decode(golden).unwrap();
     bytes.resize(512, 0);
     let decode = |store, bytes: &Vec<u8>| {
         format::decode_frame(StoreId(store), &bytes.clone().into(), 0, 512, 512)

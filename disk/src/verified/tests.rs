@@ -336,7 +336,6 @@ fn a_sync_without_room_stops_the_file_and_the_next_open_has_the_last_sync() {
 
 #[test]
 fn golden_bytes() {
-    let hex = |bytes: &[u8]| -> String { bytes.iter().map(|b| format!("{b:02x}")).collect() };
     let entry = PageEntry {
         checksum: 0x1122_3344_5566_7788,
         counter: 5,
@@ -350,7 +349,7 @@ fn golden_bytes() {
         "48475054 41424c45 0100 0000 00100000 0300000000000000 0010000000000000",
         "0100000000000000 0000000000000000 8877665544332211 0500000000000000 5f20ba9e5899fd7b",
     ];
-    assert_eq!(hex(&table), golden_table.concat().replace(' ', ""));
+    assert_eq!(hex::encode(table), golden_table.concat().replace(' ', ""));
     let frame = encode_frame(&Frame {
         generation: 3,
         sequence: 2,
@@ -366,7 +365,10 @@ fn golden_bytes() {
         "0020000000000000 ffffffffffffffff 01000000 00000000 fc65e28308c7791f",
         "0100000000000000 8877665544332211 0500000000000000",
     ];
-    assert_eq!(hex(&frame[..88]), golden_frame.concat().replace(' ', ""));
+    assert_eq!(
+        hex::encode(&frame[..88]),
+        golden_frame.concat().replace(' ', "")
+    );
 }
 
 #[test]

@@ -4,7 +4,9 @@
 //! they do with Amazon's S3, although XML 1.0 does not allow most of them.
 
 use std::collections::BTreeSet;
-use std::fmt::{self, Display, Write as _};
+use std::fmt::Display;
+
+use quick_xml::escape::{minimal_escape, partial_escape};
 
 use crate::error::Result;
 
@@ -61,7 +63,7 @@ impl Xml {
 
     /// Adds text to the open element.
     pub(crate) fn content(&mut self, value: impl Display) -> &mut Self {
-        write!(Escaping(&mut self.text), "{value}").expect("a string takes any text");
+        push_with_references(&mut self.text, &partial_escape(value.to_string()));
         self
     }
 
@@ -96,20 +98,13 @@ impl Xml {
     }
 }
 
-struct Escaping<'a>(&'a mut String);
-
-impl fmt::Write for Escaping<'_> {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        for character in text.chars() {
-            match character {
-                '&' => self.0.push_str("&amp;"),
-                '<' => self.0.push_str("&lt;"),
-                '>' => self.0.push_str("&gt;"),
-                '\0'..' ' => write!(self.0, "&#x{:x};", u32::from(character))?,
-                _ => self.0.push(character),
-            }
+/// Appends `text`, with its control characters as character references.
+fn push_with_references(document: &mut String, text: &str) {
+    for character in text.chars() {
+        match character {
+            '\0'..' ' => *document += &format!("&#x{:x};", u32::from(character)),
+            _ => document.push(character),
         }
-        Ok(())
     }
 }
 
@@ -199,12 +194,7 @@ pub(crate) fn print(value: &impl s3s::xml::Serialize) -> Result<String> {
     let written = value.serialize(&mut s3s::xml::Serializer::new(&mut bytes));
     written.map_err(|cause| error!(InternalError, "{cause}"))?;
     let mut text = String::new();
-    for character in String::from_utf8_lossy(&bytes).chars() {
-        match character {
-            '\0'..' ' => text += &format!("&#x{:x};", u32::from(character)),
-            _ => text.push(character),
-        }
-    }
+    push_with_references(&mut text, &String::from_utf8_lossy(&bytes));
     Ok(text)
 }
 
@@ -219,7 +209,7 @@ fn simplify(mut rest: &str) -> Option<String> {
             rest = comment.split_once("-->")?.1;
         } else if let Some(section) = rest.strip_prefix("<![CDATA[") {
             let (data, after) = section.split_once("]]>")?;
-            simple += &data.replace('&', "&amp;").replace('<', "&lt;");
+            simple += &minimal_escape(data);
             rest = after;
         } else if let Some(reference) = rest.strip_prefix("&#") {
             let (digits, after) = reference.split_once(';')?;

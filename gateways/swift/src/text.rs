@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use hedgerow_env::WallTime;
 use md5::{Digest as _, Md5};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use quick_xml::escape::partial_escape;
 
 /// The last second that Swift's timestamps can name; also within what HTTP dates can.
 pub(crate) const SECONDS_MAX: u64 = 9_999_999_999;
@@ -31,11 +32,8 @@ pub(crate) fn decode(path: &str) -> Option<String> {
 /// Escapes the content or an attribute of an XML or HTML element.
 pub(crate) fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
+    for character in partial_escape(text).chars() {
         match character {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
             '"' => escaped.push_str("&quot;"),
             // Parsers would normalize white space.
             '\0'..='\x1f' => drop(write!(escaped, "&#{};", u32::from(character))),

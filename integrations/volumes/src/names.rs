@@ -102,9 +102,7 @@ pub(crate) fn is_same_host(one: &str, other: &str) -> bool {
 }
 
 pub(crate) fn hash(text: &str) -> String {
-    let digest = Sha256::digest(text);
-    let digits = digest[..HASH_BYTES].iter();
-    digits.map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(text)[..HASH_BYTES])
 }
 
 fn is_kept(byte: u8) -> bool {

@@ -128,20 +128,11 @@ pub fn document(suite: &str, cases: &[Case]) -> String {
 
 /// Text as XML has it; characters that XML 1.0 cannot hold become U+FFFD.
 fn escaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            '\n' | '\t' => out.push(letter),
-            '\u{fffe}' | '\u{ffff}' => out.push('\u{fffd}'),
-            control if control < ' ' => out.push('\u{fffd}'),
-            other => out.push(other),
-        }
-    }
-    out
+    let is_illegal = |letter: char| match letter {
+        '\n' | '\t' => false,
+        _ => letter < ' ' || matches!(letter, '\u{fffe}' | '\u{ffff}'),
+    };
+    quick_xml::escape::escape(text).replace(is_illegal, "\u{fffd}")
 }
 
 #[cfg(test)]

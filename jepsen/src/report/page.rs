@@ -5,6 +5,7 @@
 //! that is the scripts' affair, and the caller's.
 
 use super::pack::Pack;
+use quick_xml::escape::escape;
 use serde_json::Value;
 use std::fmt::Write as _;
 
@@ -100,22 +101,6 @@ pub(super) fn script(html: &mut String, attributes: &str, text: &str) {
 /// JSON that can stand inside a script element: no `<` is left in it.
 pub(super) fn json(value: &Value) -> String {
     value.to_string().replace('<', "\\u003c")
-}
-
-/// Text as HTML.
-pub(super) fn escape(text: &str) -> String {
-    let mut html = String::with_capacity(text.len());
-    for char in text.chars() {
-        match char {
-            '&' => html.push_str("&amp;"),
-            '<' => html.push_str("&lt;"),
-            '>' => html.push_str("&gt;"),
-            '"' => html.push_str("&quot;"),
-            '\'' => html.push_str("&#39;"),
-            other => html.push(other),
-        }
-    }
-    html
 }
 
 #[cfg(test)]

@@ -258,40 +258,10 @@ fn pack_logs(data: &RunData, shape: &Shape, pack: &mut Pack) -> Value {
     })
 }
 
-/// Milliseconds since 1970 of `2026-11-22T14:03:05.123Z`, as nodes write it; the fraction may be of
-/// any length, or missing. Whatever a clock cannot show is no time: the sums below stay small.
+/// Milliseconds since 1970 of an RFC 3339 time, such as `2026-11-22T14:03:05.123Z`.
 fn milliseconds(text: &str) -> Option<u64> {
-    let text = text
-        .strip_suffix('Z')
-        .or_else(|| text.strip_suffix("+00:00"))?;
-    let (date, time) = text.split_once('T')?;
-    let mut date = date.splitn(3, '-').map(digits);
-    let (year, month, day) = (date.next()??, date.next()??, date.next()??);
-    let (clock, fraction) = time.split_once('.').unwrap_or((time, "0"));
-    let mut clock = clock.splitn(3, ':').map(digits);
-    let (hour, minute, second) = (clock.next()??, clock.next()??, clock.next()??);
-    if !(1970..=9999).contains(&year) || !(1..=12).contains(&month) || !(1..=31).contains(&day) {
-        return None;
-    }
-    // Second 60 is a leap second.
-    if hour > 23 || minute > 59 || second > 60 {
-        return None;
-    }
-    // Days since 1970-01-01 in the civil calendar (Howard Hinnant's `days_from_civil`).
-    let year = if month <= 2 { year - 1 } else { year };
-    let (era, year_of_era) = (year / 400, year % 400);
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    let days = era * 146_097 + day_of_era - 719_468;
-    let thousandths: String = fraction.chars().chain("000".chars()).take(3).collect();
-    let fraction = digits(&thousandths)?;
-    Some(((days * 24 + hour) * 60 + minute) * 60_000 + second * 1_000 + fraction)
-}
-
-/// A number of digits alone: no sign, as `parse` would take.
-fn digits(text: &str) -> Option<u64> {
-    let only = text.bytes().all(|byte| byte.is_ascii_digit());
-    only.then(|| text.parse().ok()).flatten()
+    let time = chrono::DateTime::parse_from_rfc3339(text).ok()?;
+    time.timestamp_millis().try_into().ok()
 }
 
 #[cfg(test)]

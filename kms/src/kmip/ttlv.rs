@@ -129,8 +129,7 @@ mod tests {
             ),
             (nested(), structure),
         ] {
-            let digits: Vec<String> = item.iter().map(|byte| format!("{byte:02X}")).collect();
-            assert_eq!(digits.concat(), expected.replace(' ', ""));
+            assert_eq!(hex::encode_upper(item), expected.replace(' ', ""));
         }
     }
 

@@ -10,10 +10,6 @@ use crate::hello::{
     Hello, HelloConfirm, HelloReply, Introduction, Judgement, Verdict, VersionRange,
 };
 
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn request() -> (Header, Message) {
     let message = Message::new("head", "payload");
     let header = Header {
@@ -82,7 +78,7 @@ fn the_frame_of_a_request_is_as_documented() {
         "68656164",
         "7061796c6f6164",
     );
-    assert_eq!(hexadecimal(&bytes_of(&header, &message)), expected);
+    assert_eq!(hex::encode(bytes_of(&header, &message)), expected);
     assert_eq!(
         Header::decode(header.encode()[..].try_into().unwrap()),
         Ok(header)
@@ -114,7 +110,7 @@ fn the_messages_of_a_handshake_are_as_documented() {
         expected: Some(NodeId(0xb)),
     };
     assert_eq!(
-        hexadecimal(&hello.encode()),
+        hex::encode(hello.encode()),
         format!("{introduction_bytes}{}{}", "01", "0b00000000000000")
     );
     assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
@@ -146,10 +142,10 @@ fn the_messages_of_a_handshake_are_as_documented() {
         from: introduction(),
     };
     let reply_bytes = format!("efbe0000000000000000{judgement_bytes}{introduction_bytes}");
-    assert_eq!(hexadecimal(&reply.encode()), reply_bytes);
+    assert_eq!(hex::encode(reply.encode()), reply_bytes);
     assert_eq!(HelloReply::decode(&reply.encode()), Ok(reply));
     let confirm = HelloConfirm { judgement };
-    assert_eq!(hexadecimal(&confirm.encode()), judgement_bytes);
+    assert_eq!(hex::encode(confirm.encode()), judgement_bytes);
     assert_eq!(HelloConfirm::decode(&confirm.encode()), Ok(confirm));
 }
 
@@ -157,7 +153,7 @@ fn the_messages_of_a_handshake_are_as_documented() {
 fn a_refusal_is_as_documented_and_long_texts_are_cut_at_a_character() {
     let refusal = Refusal::new(RefusalCode::TooLarge, "big");
     let bytes = crate::refusal::encode(&refusal, 512);
-    assert_eq!(hexadecimal(&bytes.head), "050000020000000000000300626967");
+    assert_eq!(hex::encode(&bytes.head), "050000020000000000000300626967");
     assert_eq!(crate::refusal::decode(&bytes), Ok((refusal, 512)));
     let long = Refusal::new(RefusalCode::Other(99), "é".repeat(1000));
     let (cut, _) = crate::refusal::decode(&crate::refusal::encode(&long, 0)).unwrap();

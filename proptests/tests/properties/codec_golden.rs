@@ -101,18 +101,8 @@ fn short_name<T>() -> String {
     name
 }
 
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to memory");
-        text
-    })
-}
-
 fn bytes_of(hexadecimal: &str) -> Vec<u8> {
-    let digit = |digit: char| digit.to_digit(16).expect("vectors are hexadecimal");
-    let digits: Vec<u32> = hexadecimal.chars().map(digit).collect();
-    let byte = |pair: &[u32]| u8::try_from(pair[0] << 4 | pair[1]).expect("two digits");
-    digits.chunks_exact(2).map(byte).collect()
+    hex::decode(hexadecimal).expect("vectors are hexadecimal")
 }
 
 fn round_trip<T: Envelope + PartialEq + Debug>(words: &[u64]) {
@@ -277,7 +267,7 @@ fn write_vectors<T: Envelope + Debug>(exemplars: &mut values::Exemplars, text: &
         .flat_map(|file| vectors_of::<T>(file))
         .collect();
     for value in exemplars.of::<T>() {
-        let written = hexadecimal(&encode(&value));
+        let written = hex::encode(encode(&value));
         if released.iter().all(|(_, known)| *known != written) {
             writeln!(text, "{value:?}\n{written}").expect("writing to memory");
         }
@@ -307,7 +297,7 @@ fn check_vectors<T: Envelope + Debug>() {
             "{name} reads old bytes as another value"
         );
         assert_eq!(
-            hexadecimal(&encode(&value)),
+            hex::encode(encode(&value)),
             written,
             "{name} writes {printed} otherwise"
         );

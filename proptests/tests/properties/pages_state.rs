@@ -33,13 +33,6 @@ const HEAD: &str = "\
 # pages_state.rs with HEDGEROW_GOLDEN=write. Lines are added, never changed.
 ";
 
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to memory");
-        text
-    })
-}
-
 /// The first row that was ever seen of each table, by its kind; of the map and the feeds, whose
 /// values begin with a tag, of each tag.
 #[derive(Default)]
@@ -84,7 +77,7 @@ impl Tables {
     fn lines(&self, name: &str) -> String {
         let mut text = format!("\n## {name}\n");
         for ((kind, _), (key, value)) in &self.rows {
-            let (key, value) = (hexadecimal(key), hexadecimal(value));
+            let (key, value) = (hex::encode(key), hex::encode(value));
             writeln!(text, "{kind} {key} {value}").expect("writing to memory");
         }
         text

@@ -1,10 +1,12 @@
 //! The report as one HTML page that loads nothing else.
 
+use quick_xml::escape::escape;
+
 use super::figures::{Metric, Role, Series};
 use super::plot::{Bar, bars, time_line};
 use super::report::{Report, scenario_table};
 use super::scenarios::{Finding, Outcome};
-use super::table::{Table, escape};
+use super::table::Table;
 use super::workload::Workload;
 
 pub(super) fn of(report: &Report) -> String {
@@ -14,7 +16,7 @@ pub(super) fn of(report: &Report) -> String {
          <title>Hedgerow benchmark</title>\n<style>\n{}</style>\n<h1>Hedgerow benchmark</h1>\n\
          <p>{} Bars are medians, and whiskers the range of the rounds.</p>\n",
         include_str!("page.css"),
-        escape(&report.conditions().join(" "))
+        escape(report.conditions().join(" "))
     );
     for (class, lines) in [
         ("failure", &report.failures),

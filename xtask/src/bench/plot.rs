@@ -1,7 +1,8 @@
 //! Bar charts and a time line, as HTML and SVG that need no script. Every axis starts at zero.
 
+use quick_xml::escape::escape;
+
 use super::figures::{Role, Spread, number};
-use super::table::escape;
 
 /// A time line has at most this many points; longer runs are averaged.
 const POINTS: usize = 300;

@@ -165,11 +165,11 @@ impl Gateway {
         );
         let host = &self.address;
         let request = format!("{method}\n{path}\n{query}\nhost:{host}\n\nhost\nUNSIGNED-PAYLOAD");
-        let digest = hex(&Sha256::digest(request));
+        let digest = hex::encode(Sha256::digest(request));
         let text = format!("AWS4-HMAC-SHA256\n{time}\n{}\n{digest}", scope.join("/"));
         let secret = format!("AWS4{}", self.secret_key).into_bytes();
         let signature = scope.into_iter().chain([&*text]).fold(secret, hmac);
-        format!("{path}?{query}&X-Amz-Signature={}", hex(&signature))
+        format!("{path}?{query}&X-Amz-Signature={}", hex::encode(signature))
     }
 }
 
@@ -191,10 +191,6 @@ fn hmac(key: Vec<u8>, text: &str) -> Vec<u8> {
     let mut mac = Hmac::<Sha256>::new_from_slice(&key).expect("a key may have any length");
     mac.update(text.as_bytes());
     mac.finalize().into_bytes().to_vec()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Reads the line that `s3.lua` prints.

@@ -1,5 +1,7 @@
 //! A table, for the terminal, Markdown and HTML.
 
+use quick_xml::escape::escape;
+
 /// Columns of labels, followed by columns of figures.
 pub(super) struct Table {
     pub(super) title: String,
@@ -62,20 +64,12 @@ impl Table {
                 } else {
                     "figure"
                 };
-                html += &format!("<{tag} class=\"{class}\">{}</{tag}>", escape(cell));
+                html += &format!("<{tag} class=\"{class}\">{}</{tag}>", escape(*cell));
             }
             html += "</tr>\n";
         }
         html + "</table></div>\n"
     }
-}
-
-/// `text` as the content of an HTML element or a quoted attribute.
-pub(super) fn escape(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-        .replace('"', "&quot;")
 }
 
 #[cfg(test)]

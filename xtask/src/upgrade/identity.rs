@@ -24,7 +24,7 @@ pub(crate) fn read(url: &str) -> anyhow::Result<Vec<String>> {
     let page = vital_product_data(url, DEVICE_IDENTIFICATION).context(url.to_owned())?;
     let designators = designators(&page)?;
     ensure!(!designators.is_empty(), "{url} has no designator");
-    Ok([vec![hexadecimal(&serial)], designators].concat())
+    Ok([vec![hex::encode(serial)], designators].concat())
 }
 
 /// An error unless the disk at `url` has the identity `expected`.
@@ -44,15 +44,11 @@ fn designators(mut page: &[u8]) -> anyhow::Result<Vec<String>> {
         let split = page.split_at_checked(4 + usize::from(length));
         let (descriptor, rest) = split.context("a designator runs past its page")?;
         if kind & 0x30 == 0 {
-            found.push(hexadecimal(descriptor));
+            found.push(hex::encode(descriptor));
         }
         page = rest;
     }
     Ok(found)
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// One page of LUN 0, without its header.
@@ -69,7 +65,7 @@ fn vital_product_data(url: &str, page: u8) -> anyhow::Result<Vec<u8>> {
         [_, code, _, _, body @ ..] if header[0] & 0x3f == DATA_IN && *code == page => {
             Ok(body.to_vec())
         }
-        _ => bail!("INQUIRY of page {page:#x} failed: {}", hexadecimal(&data)),
+        _ => bail!("INQUIRY of page {page:#x} failed: {}", hex::encode(&data)),
     }
 }
 
@@ -88,7 +84,7 @@ fn log_in(url: &str) -> anyhow::Result<TcpStream> {
     login[8] = 0x80;
     let keys = format!("InitiatorName={INITIATOR}\0TargetName={target}\0SessionType=Normal\0");
     let (header, _) = exchange(&mut stream, login, keys.as_bytes())?;
-    let status = hexadecimal(&header[36..38]);
+    let status = hex::encode(&header[36..38]);
     ensure!(status == "0000", "login failed with status {status}");
     Ok(stream)
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use hedgerow_env::Env;
 use hyper::Method;
 use hyper::header::{HeaderValue, IF_MATCH};
+use quick_xml::escape::unescape;
 
 use super::{ANSWER_BYTES_MAX, Call, S3, element, elements, error_code, explained};
 use crate::Target;
@@ -121,9 +122,9 @@ impl S3Client {
 
 fn parse_etags(xml: &str, prefix: &str) -> Option<Vec<(String, String)>> {
     let entry = |contents| {
-        let etag = element(contents, "ETag")?.replace("&quot;", "");
+        let etag = unescape(element(contents, "ETag")?).ok()?;
         let key = element(contents, "Key")?.strip_prefix(prefix)?;
-        Some((key.to_owned(), etag.replace("&#34;", "").replace('"', "")))
+        Some((key.to_owned(), etag.replace('"', "")))
     };
     let is_whole = element(xml, "IsTruncated") == Some("false")
         && xml.trim_end().ends_with("</ListBucketResult>");

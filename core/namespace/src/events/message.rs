@@ -2,12 +2,12 @@
 //!
 //! A message has one record, as Amazon's do: many receivers read only the first.
 
-use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use bytes::Bytes;
 use hedgerow_env::WallTime;
 use hedgerow_protocol::Stamp;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
 use super::EventName;
@@ -16,19 +16,20 @@ use crate::format::records::EventRecord;
 /// The principal and the source address of an expiry, as in Amazon's lifecycle events.
 const SERVICE: &str = "s3.amazonaws.com";
 
+/// What a form's field encodes, except slashes, and spaces, which become `+`.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'*')
+    .remove(b'/')
+    .remove(b' ');
+
 /// A key as S3's messages have it: encoded like a form's field, but with its slashes.
 fn url_encoded(key: &str) -> String {
-    let mut encoded = String::with_capacity(key.len());
-    for byte in key.bytes() {
-        match byte {
-            b' ' => encoded.push('+'),
-            _ if byte.is_ascii_alphanumeric() || b"-._*/".contains(&byte) => {
-                encoded.push(byte.into());
-            }
-            _ => write!(encoded, "%{byte:02X}").expect("a string takes any text"),
-        }
-    }
-    encoded
+    utf8_percent_encode(key, ENCODED)
+        .to_string()
+        .replace(' ', "+")
 }
 
 /// The message of the event with this stamp, in a bucket of `owner`.

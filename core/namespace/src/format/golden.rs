@@ -157,10 +157,9 @@ fn rows_of_events() -> Vec<(Bytes, RowChange)> {
 
 #[test]
 fn rows_keep_their_bytes() {
-    let hex = |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
     let line = |(key, change): (Bytes, RowChange)| match change {
-        RowChange::Put(value) => format!("{} {}\n", hex(&key), hex(&value)),
-        other => format!("{} {other:?}\n", hex(&key)),
+        RowChange::Put(value) => format!("{} {}\n", hex::encode(key), hex::encode(value)),
+        other => format!("{} {other:?}\n", hex::encode(key)),
     };
     let rows = [
         rows_of_objects(),

@@ -6,7 +6,6 @@
 //! Invariant: if several buckets of a tenant claim one name, every node chooses the same bucket.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use hedgerow_env::TenantId;
 use sha2::{Digest as _, Sha256};
@@ -28,11 +27,7 @@ pub fn derived_bucket_name(tenant: TenantId, container: &str, salt: u64) -> Stri
         digest.update([0]);
         digest.update(salt.to_be_bytes());
     }
-    let mut name = PREFIX.to_owned();
-    for byte in &digest.finalize()[..DIGEST_BYTES] {
-        write!(name, "{byte:02x}").expect("writing to a string cannot fail");
-    }
-    name
+    PREFIX.to_owned() + &hex::encode(&digest.finalize()[..DIGEST_BYTES])
 }
 
 /// Whether `name` has the form of a [`derived_bucket_name`]. Nobody may choose such a name, since

@@ -169,10 +169,6 @@ fn expand(key: &[u8; KEY_BYTES], info: &[&[u8]]) -> UnboundKey {
 pub(super) mod tests {
     use super::*;
 
-    pub(in crate::cipher) fn hex(bytes: &[u8]) -> String {
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-    }
-
     /// Bytes that count up from `first`.
     pub(in crate::cipher) fn counting<const N: usize>(first: u8) -> [u8; N] {
         let mut numbers = first..=u8::MAX;
@@ -187,7 +183,7 @@ pub(super) mod tests {
         let (nonce, mut bytes) = (counting(0x40), plain.to_vec());
         let subkey = Subkey::derive(cipher, &counting(0x80), &nonce);
         let tag = subkey.seal(&nonce, &associated, &mut bytes);
-        let sealed = [hex(&bytes[..16]), hex(tag.as_ref())];
+        let sealed = [hex::encode(&bytes[..16]), hex::encode(tag.as_ref())];
         assert!(subkey.open(
             &nonce,
             &associated,
@@ -232,13 +228,15 @@ pub(super) mod tests {
 
     fn aes_tag(key: UnboundKey) -> String {
         let (cipher, key) = (Cipher::Aes256Gcm, LessSafeKey::new(key));
-        hex(Subkey { cipher, key }
-            .seal(&[0; 24], &[], &mut [0; 16])
-            .as_ref())
+        hex::encode(
+            Subkey { cipher, key }
+                .seal(&[0; 24], &[], &mut [0; 16])
+                .as_ref(),
+        )
     }
 
-    fn bytes_of(hex: &str) -> [u8; 32] {
-        std::array::from_fn(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap())
+    fn bytes_of(digits: &str) -> [u8; 32] {
+        hex::decode(digits).unwrap().try_into().unwrap()
     }
 
     #[test]

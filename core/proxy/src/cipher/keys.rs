@@ -250,7 +250,7 @@ mod tests {
 
     use hedgerow_protocol::{BlobHeader, Version, digest};
 
-    use super::super::aead::tests::{counting, hex};
+    use super::super::aead::tests::counting;
     use super::*;
 
     const CIPHERS: [Encryption; 2] = [Encryption::XChaCha20Poly1305, Encryption::Aes256Gcm];
@@ -296,15 +296,15 @@ mod tests {
             ("01", "77dd6c2d14394d14", "cbaeeb3f11bde73b988efa6b2da597d3"),
             ("02", "a3ef176adc543166", "9f64a6727f1f2ae9d8af0fbd65d2b82f"),
         ];
-        let nonce = hex(&counting::<22>(0x40));
+        let nonce = hex::encode(counting::<22>(0x40));
         for (cipher, (number, beginning, tag)) in CIPHERS.into_iter().zip(golden) {
             let (record, stored) = sevens(&keys(cipher, 0));
             assert_eq!((record.stored_bytes, record.digest), (557, digest(&stored)));
             assert_eq!(
-                hex(&stored[..37]),
+                hex::encode(&stored[..37]),
                 format!("{number}01000000{nonce}0000{beginning}")
             );
-            assert_eq!(hex(&stored[541..]), tag);
+            assert_eq!(hex::encode(&stored[541..]), tag);
         }
     }
 

@@ -63,7 +63,6 @@ mod tests {
     use hedgerow_env::Secret;
     use hedgerow_protocol::Encryption;
 
-    use super::super::aead::tests::hex;
     use super::*;
 
     /// The vectors were computed with ring.
@@ -87,7 +86,10 @@ mod tests {
             let (family, value) = (FamilyId(1), Bytes::from("colour=green"));
             let cipher = RowCipher { keys, family };
             let stored = cipher.seal(b"row", value.clone());
-            assert_eq!(hex(&stored), format!("{number}01000000{nonce}{sealed}"));
+            assert_eq!(
+                hex::encode(&stored),
+                format!("{number}01000000{nonce}{sealed}")
+            );
             assert_eq!(cipher.open(b"row", stored), Ok(value));
         }
     }

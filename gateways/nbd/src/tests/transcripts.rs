@@ -34,10 +34,8 @@ fn bytes_of(words: &str) -> Vec<u8> {
         if let Some(text) = word.strip_prefix('\'') {
             return text.trim_end_matches('\'').replace('_', " ").into_bytes();
         }
-        let (hex, count) = word.split_once('*').unwrap_or((word, "1"));
-        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-        let once: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
-        once.repeat(count.parse().unwrap())
+        let (digits, count) = word.split_once('*').unwrap_or((word, "1"));
+        hex::decode(digits).unwrap().repeat(count.parse().unwrap())
     };
     words.split_whitespace().flat_map(bytes).collect()
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use hedgerow_backup::BearerClient;
 use hedgerow_env::Env;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 use tokio::sync::Mutex;
 
@@ -130,7 +131,7 @@ impl Api {
             let Some(cursor) = page["next_cursor"].as_str() else {
                 return Ok(items);
             };
-            let encoded: String = cursor.bytes().map(|byte| format!("%{byte:02X}")).collect();
+            let encoded = utf8_percent_encode(cursor, NON_ALPHANUMERIC);
             query = format!("&cursor={encoded}");
         }
     }

@@ -59,8 +59,7 @@ fn collection(kind: &str) -> String {
 }
 
 fn random_hex(env: &Env, bytes: usize) -> String {
-    let secret = env.secret(bytes);
-    secret.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(env.secret(bytes))
 }
 
 impl Scratch {

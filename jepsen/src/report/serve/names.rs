@@ -4,10 +4,17 @@
 //! separator or NUL, so joining them cannot leave a directory. Segments are split before they are
 //! decoded, which axum's own `Path` extractor does not do for a wildcard.
 
-use std::fmt::Write as _;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// Segments of a path; runs lie three deep.
 const SEGMENTS_MAX: usize = 16;
+
+/// All but the unreserved characters of RFC 3986 2.3.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 /// Why a path is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,23 +38,13 @@ pub(super) fn segments(path: &str) -> Result<Vec<String>, BadPath> {
 
 /// Decodes `%xx`, then refuses what could mean another place.
 fn segment(text: &str) -> Result<String, BadPath> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, after @ ..] = rest {
-        rest = after;
-        if *first != b'%' {
-            bytes.push(*first);
-            continue;
-        }
-        let [high, low, after @ ..] = rest else {
-            return Err(BadPath::Malformed);
-        };
-        let digit = |byte: u8| char::from(byte).to_digit(16).ok_or(BadPath::Malformed);
-        let byte = digit(*high)? * 16 + digit(*low)?;
-        bytes.push(u8::try_from(byte).expect("two hexadecimal digits"));
-        rest = after;
+    // The decoder would pass on a `%` that is not followed by two digits.
+    let is_escape = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2;
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err(BadPath::Malformed);
     }
-    let decoded = String::from_utf8(bytes).map_err(|_| BadPath::Malformed)?;
+    let decoded = percent_decode_str(text).decode_utf8();
+    let decoded = decoded.map_err(|_| BadPath::Malformed)?.into_owned();
     let elsewhere = matches!(decoded.as_str(), "" | "." | "..");
     if elsewhere || decoded.contains(['/', '\\', '\0']) {
         return Err(BadPath::Outside);
@@ -84,15 +81,7 @@ pub(super) fn content_type(name: &str) -> &'static str {
 
 /// A path segment as it stands in an address.
 pub(super) fn encode(segment: &str) -> String {
-    let mut text = String::new();
-    for &byte in segment.as_bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            text.push(char::from(byte));
-        } else {
-            write!(text, "%{byte:02X}").expect("writing to a string cannot fail");
-        }
-    }
-    text
+    utf8_percent_encode(segment, ENCODED).to_string()
 }
 
 #[cfg(test)]

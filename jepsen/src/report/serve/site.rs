@@ -6,6 +6,7 @@
 use super::super::files::{self, Found, OpenFile, RunEntry};
 use super::super::page;
 use super::names;
+use quick_xml::escape::escape;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use std::path::Path;
@@ -46,7 +47,7 @@ pub(super) fn not_found() -> Answer {
 /// A page that says what is wrong.
 pub(super) fn problem(status: u16, what: &str) -> Answer {
     let mut html = page::head("Hedgerow runs", &[page::BASE_CSS], "");
-    let what = page::escape(what);
+    let what = escape(what);
     write!(html, "<main class=notice><h1>{status}</h1><p>{what}</p>").expect(CANNOT_FAIL);
     html.push_str("<p><a href=\"/\">all runs</a></p></main></body></html>\n");
     text(status, HTML, html)
@@ -132,11 +133,11 @@ pub(super) fn file(store: &Path, below: &[String], directory: bool) -> Answer {
 }
 
 fn listing(below: &[String], names: &[String], failed: Option<&str>) -> Answer {
-    let title = page::escape(&below.join("/"));
+    let title = escape(below.join("/"));
     let mut html = page::head(&below.join("/"), &[page::BASE_CSS], "");
     write!(html, "<main class=notice><h1>{title}</h1>").expect(CANNOT_FAIL);
     if let Some(failed) = failed {
-        let failed = page::escape(failed);
+        let failed = escape(failed);
         write!(html, "<p>No page could be made of this run: {failed}</p>").expect(CANNOT_FAIL);
     }
     html.push_str("<ul>");
@@ -144,7 +145,7 @@ fn listing(below: &[String], names: &[String], failed: Option<&str>) -> Answer {
         let bare = name.strip_suffix('/');
         let slash = if bare.is_some() { "/" } else { "" };
         let address = names::encode(bare.unwrap_or(name));
-        let name = page::escape(name);
+        let name = escape(name);
         write!(html, "<li><a href=\"./{address}{slash}\">{name}</a></li>").expect(CANNOT_FAIL);
     }
     html.push_str("</ul><p><a href=\"/\">all runs</a></p></main></body></html>\n");

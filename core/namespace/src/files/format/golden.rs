@@ -66,13 +66,12 @@ fn rows() -> Vec<(Key, Row)> {
 
 #[test]
 fn rows_keep_their_bytes() {
-    let hex = |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
     let mut found = String::new();
     for (key, row) in rows() {
         let (stored_key, value) = (key.encode(), encode(&row));
         assert!(stored_key.len() + value.len() + 64 <= row.bytes());
         assert_eq!(Row::read(&stored_key, &value), Ok((key, row)));
-        found += &format!("{} {}\n", hex(&stored_key), hex(&value));
+        found += &format!("{} {}\n", hex::encode(stored_key), hex::encode(value));
     }
     assert!(
         found == include_str!("golden.txt"),

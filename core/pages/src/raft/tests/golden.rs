@@ -54,12 +54,8 @@ fn entry(index: u64, payload: EntryPayload<Batch, MemberId, GroupMember>) -> Sto
 
 /// The value is written as `golden`, and read back as the same.
 fn check<T: Envelope + Debug>(value: &T, golden: &str) {
-    let hexadecimal = |bytes: &[u8]| -> String {
-        let digits = bytes.iter().map(|byte| format!("{byte:02x}"));
-        digits.collect()
-    };
     let bytes = encode(value);
-    assert_eq!(hexadecimal(&bytes), golden, "{value:?}");
+    assert_eq!(hex::encode(&bytes), golden, "{value:?}");
     let read = decode::<T>(&bytes).expect("what was written is read");
     assert_eq!(format!("{read:?}"), format!("{value:?}"));
 }
