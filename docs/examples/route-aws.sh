@@ -1,5 +1,5 @@
 #!/bin/sh
-# A pair's route command for AWS. Untried: docs/operations/clouds.md has the setup.
+# A pair's route command for AWS. Untried: docs/operations/failover.md has the setup.
 set -eu
 region=$1 table=$2 interface=$3 operation=$4 address=$5
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# A pair's route command for Azure. Untried: docs/operations/clouds.md has the setup.
+# A pair's route command for Azure. Untried: docs/operations/failover.md has the setup.
 set -eu
 group=$1 table=$2 route=$3 own_address=$4 operation=$5
 export AZURE_CONFIG_DIR=/var/lib/hedgerow/azure

@@ -1,5 +1,5 @@
 #!/bin/sh
-# A pair's route command for Google Cloud. Untried: docs/operations/clouds.md has the setup.
+# A pair's route command for Google Cloud. Untried: docs/operations/failover.md has the setup.
 set -eu
 network=$1 zone=$2 instance=$3 operation=$4 address=$5
 export CLOUDSDK_CONFIG=/var/lib/hedgerow/gcloud

@@ -1,4 +1,4 @@
-# Three nodes with TLS on one machine, to try Hedgerow. See docs/operations/packages.md.
+# Three nodes with TLS on one machine, to try Hedgerow. See docs/operations/install.md.
 name: hedgerow
 
 x-container: &container

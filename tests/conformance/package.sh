@@ -77,7 +77,7 @@ package_list_volumes() {
 # Makes the node the only member of a pair, with the manual's additions to the unit.
 package_pair() {
     mkdir -p /etc/systemd/system/hedgerow.service.d
-    grep -B 1 -A 2 '^AmbientCapabilities=' /usr/share/doc/hedgerow/docs/operations/packages.md \
+    grep -B 1 -A 2 '^AmbientCapabilities=' /usr/share/doc/hedgerow/docs/operations/install.md \
         > /etc/systemd/system/hedgerow.service.d/pair.conf
     sed -i -E 's/"10.0.2.15:(3260|10809|2049)"/"0.0.0.0:\1"/' /etc/hedgerow/node.toml
     cat >> /etc/hedgerow/node.toml <<END

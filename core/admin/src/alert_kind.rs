@@ -72,7 +72,7 @@ alert_kinds! {
     /// Small packets reach a node, and large ones do not.
     MtuMismatch = "mtu_mismatch", "nodes.md#a-wrong-mtu";
     /// A drive has not answered for seconds.
-    DriveHung = "drive_hung", "file-io.md#a-device-that-hangs";
+    DriveHung = "drive_hung", "drives.md#a-device-that-hangs";
     /// Some data of a disk cannot be converted to or from erasure-coded fragments.
     CodingBlocked = "coding_blocked", "erasure.md#see-how-much-is-coded";
     /// Both clusters of a mirror are primaries, as far as the peer's last answer tells.
@@ -80,7 +80,7 @@ alert_kinds! {
     /// A mirror copies nothing until an operator promotes, resyncs or deletes it.
     MirrorStopped = "mirror_stopped", "mirroring.md#states";
     /// The peer of some mirror does not answer.
-    PeerSilent = "peer_silent", "peers.md#addresses";
+    PeerSilent = "peer_silent", "mirroring.md#addresses";
     /// A mirror's points cannot be taken or copied, in either cluster.
     MirrorFailing = "mirror_failing", "mirroring.md#states";
     /// A mirror's lag is more than its interval explains.
@@ -104,7 +104,7 @@ alert_kinds! {
     /// A token, access key or credential expires soon, or has expired.
     CredentialExpiring = "credential_expiring", "alerts.md#an-expiring-token-key-or-credential";
     /// A member of a pair cannot move its address; critical if clients may not reach the active one.
-    PairAddress = "pair_address", "clouds.md#when-the-command-fails";
+    PairAddress = "pair_address", "failover.md#when-the-command-fails";
     /// No node can serve a disk, share or bucket.
     NotExported = "not_exported", "alerts.md#a-disk-that-no-node-exports";
     /// The file system of a node's data directory is nearly full; critical once it is full.

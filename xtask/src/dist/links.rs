@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn only_links_into_the_source_become_paths() {
-        let installed = |text| within_manual("docs/operations/packages.md", text);
+        let installed = |text| within_manual("docs/operations/install.md", text);
         let kept = "[a](../cli.md#x), [b](../../README.md), [c](#y), [d](https://example.org) ](";
         assert_eq!(installed(kept), kept);
         assert_eq!(

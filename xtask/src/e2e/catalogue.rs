@@ -45,7 +45,7 @@ pub(super) const USUAL: &[Scenario] = &[
              core/protocol/src/mirrors/ core/pages/src/root/mirrors/ core/node/src/admin/mirrors/ \
              core/node/src/mirroring/ core/node/src/admin/service/peer_endpoint.rs \
              core/node/src/admin/peers/ cli/src/mirror cli/src/peer net/src/tls \
-             docs/operations/mirror-failover.md"),
+             docs/operations/mirroring.md"),
     Scenario::new("pair-faults", pair::tell_faults)
         .claims("no client sees an error when a proxy hangs or is cut off, or every node restarts")
         .covers("xtask/src/e2e/pair/ core/node/src/pair/ core/proxy/src/proxy/ \

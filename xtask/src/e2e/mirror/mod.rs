@@ -1,6 +1,6 @@
 //! SQLite on ext4, a share and a versioned bucket fail over from the cluster `ams` to `fra` and back,
 //! and are mirrored to `lon` once `ams` is lost, by the commands of
-//! `docs/operations/mirror-failover.md`.
+//! `docs/operations/mirroring.md`.
 
 mod site;
 

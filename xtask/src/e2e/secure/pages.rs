@@ -14,7 +14,7 @@ const PAGES: [&str; 10] = [
     "backup",
     "encryption",
     "recovery",
-    "mirror-failover",
+    "mirroring",
     "networks",
     "shutdown",
 ];
@@ -24,6 +24,12 @@ const PAGES: [&str; 10] = [
 const SECTIONS: &[(&str, &[&str])] = &[
     // It takes a release build. The scenario `install` packages the programs of the tests.
     ("none", &["Build the package"]),
+    // Other ways to install, which the scenario `install` and `xtask git-install` try.
+    ("none", &["An apt repository", "The RPM", "The tarball", "Cargo", "Containers"]),
+    // Examples for disks and peers that the runbook of `mirror` does not have.
+    ("none", &[
+        "Pair the clusters", "A peer's settings", "Create a mirror", "Add and remove disks",
+    ]),
     ("conformance runbooks", &["Mount it"]),
     ("secure", &[
         "Install", "The first node", "Further nodes", "A first disk", "The web UI and the API",
