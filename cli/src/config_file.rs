@@ -360,7 +360,7 @@ fn parse_as(text: &str, directory: &Path, edit: fn(&mut File)) -> anyhow::Result
     pair::resolve(&mut places, file.pair, read, directory)
 }
 
-/// Commands edit the file in place, so a code fence is explained instead of accepted.
+/// Points out a code fence that was pasted with the text.
 fn syntax_error(text: &str, error: toml::de::Error) -> anyhow::Error {
     match crate::text_file::fence_hint(text) {
         Some(hint) => anyhow::Error::new(error).context(hint),

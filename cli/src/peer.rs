@@ -135,7 +135,7 @@ impl Token {
         };
         let mut bytes = Vec::new();
         (source.take(TOKEN_BYTES_MAX).read_to_end(&mut bytes)).context(NEITHER)?;
-        Ok(crate::snitch::text::decode(&bytes))
+        Ok(hedgerow_env::text::decode_lossy(&bytes))
     }
 }
 

@@ -6,7 +6,7 @@
 pub(crate) mod command;
 pub(crate) mod file;
 pub(crate) mod ranges;
-pub(crate) mod text;
+mod text;
 
 use hedgerow_protocol::Location;
 

@@ -16,8 +16,8 @@ const FENCE: &str = "```";
 /// How the cluster's errors about a policy begin.
 const POLICY_REFUSED: &str = "the policy is refused";
 
-/// The text at `path`, or of standard input for `-`, without the white space or the code fence
-/// around it. Errors call it `what`.
+/// The text at `path`, or of standard input for `-`, without the white space around it.
+/// Errors call it `what`.
 pub(crate) fn read(what: &str, path: &Path) -> anyhow::Result<String> {
     Ok(read_lines(what, path)?.trim().to_owned())
 }
@@ -73,42 +73,20 @@ pub(crate) fn naming_policy(path: Option<PathBuf>) -> impl FnOnce(AdminError) ->
     }
 }
 
-fn is_fence(line: &str) -> bool {
-    line.trim_start().starts_with(FENCE)
-}
-
 /// Advice for a text that could not be parsed, if it has a code fence.
 pub(crate) fn fence_hint(text: &str) -> Option<String> {
     let number = 1 + text
         .trim_start_matches('\u{feff}')
         .lines()
-        .position(is_fence)?;
+        .position(|line| line.trim_start().starts_with(FENCE))?;
     Some(format!(
         "line {number} is a Markdown code fence ({FENCE}): keep only the text between the fences"
     ))
 }
 
-/// `text` with empty lines in place of a code fence that encloses all of it.
-pub(crate) fn without_fence(text: &str) -> String {
-    let mut lines = Vec::from_iter(text.split('\n'));
-    let is_filled = |line: &&str| !line.trim().is_empty();
-    let (first, last) = (
-        lines.iter().position(is_filled),
-        lines.iter().rposition(is_filled),
-    );
-    if let Some((first, last)) = first.zip(last)
-        && first < last
-        && is_fence(lines[first])
-        && lines[last].trim() == FENCE
-    {
-        (lines[first], lines[last]) = ("", "");
-    }
-    lines.join("\n")
-}
-
-/// As [`characters`], and without a code fence.
+/// As [`characters`], and refuses a blank text.
 fn decode(bytes: &[u8]) -> Result<String, &'static str> {
-    match without_fence(&characters(bytes)?) {
+    match characters(bytes)? {
         text if text.trim().is_empty() => Err("is empty"),
         text => Ok(text),
     }
@@ -123,22 +101,13 @@ pub(crate) fn read_exactly(source: impl Read) -> std::io::Result<String> {
 
 /// UTF-8 or UTF-16, without a byte order mark, and with LF for each line ending.
 fn characters(bytes: &[u8]) -> Result<String, &'static str> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = rest.as_chunks();
-        let units = Vec::from_iter(pairs.iter().copied().map(unit));
-        String::from_utf16(&units).ok().filter(|_| odd.is_empty())
-    };
-    let text = match bytes {
-        _ if bytes.len() > BYTES_MAX => return Err("is larger than 1 MiB"),
-        // Windows PowerShell redirects output as UTF-16.
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
-    let text = text.filter(|text| !text.contains('\0'));
-    let text = text.ok_or("is not text: save it as UTF-8")?;
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-    Ok(text.replace('\r', "\n"))
+    if bytes.len() > BYTES_MAX {
+        return Err("is larger than 1 MiB");
+    }
+    match hedgerow_env::text::decode(bytes) {
+        Ok(text) if !text.contains('\0') => Ok(text.trim_start_matches('\u{feff}').to_owned()),
+        _ => Err("is not text: save it as UTF-8"),
+    }
 }
 
 #[cfg(test)]
@@ -152,7 +121,6 @@ mod tests {
             "a\nä".into(),
             "\u{feff}a\r\nä\r\n\r\n".into(),
             "\na\rä \n".into(),
-            "\r\n```json\r\na\r\nä\r\n```\r\n".into(),
             Vec::from_iter(units().flat_map(u16::to_le_bytes)),
             Vec::from_iter(units().flat_map(u16::to_be_bytes)),
         ] {
@@ -181,14 +149,15 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             read_policy(&path).map_err(|error| error.to_string())
         };
-        assert_eq!(read("```json\n{}\n```\n").unwrap().trim(), "{}");
+        assert_eq!(read("\n{}\n").unwrap().trim(), "{}");
         for (text, cause) in [
-            ("```json\n{\n,}\n```\n", "at line 3"),
+            ("\n{\n,}\n", "at line 3"),
             (
                 "Use this:\n```\n{}\n```\n",
                 "line 2 is a Markdown code fence",
             ),
-            ("```\n```\n", "is empty"),
+            ("```json\n{}\n```\n", "line 1 is a Markdown code fence"),
+            ("\n\n", "is empty"),
         ] {
             let error = read(text).unwrap_err();
             assert!(

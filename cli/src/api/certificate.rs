@@ -42,9 +42,7 @@ fn read(path: &Path) -> anyhow::Result<String> {
         "{} is larger than 256 KiB",
         path.display()
     );
-    // PEM is ASCII, so dropping everything else also decodes UTF-16.
-    bytes.retain(|byte| byte.is_ascii() && *byte != 0);
-    let text = String::from_utf8_lossy(&bytes);
+    let text = hedgerow_env::text::ascii(&bytes);
     let lines = text.split(['\r', '\n']).map(str::trim);
     Ok(lines.flat_map(|line| [line, "\n"]).collect())
 }

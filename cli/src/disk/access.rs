@@ -154,10 +154,9 @@ fn read_nvme_secret(what: &str, path: &Path) -> anyhow::Result<NvmeSecret> {
         file.take(SECRET_LINE_BYTES_MAX).read_to_end(&mut bytes)?;
         Ok(bytes)
     };
-    let mut bytes =
+    let bytes =
         read().with_context(|| format!("cannot read the {what} from {}", path.display()))?;
-    bytes.retain(|byte| byte.is_ascii() && *byte != 0);
-    let text = String::from_utf8_lossy(&bytes);
+    let text = hedgerow_env::text::ascii(&bytes);
     let mut words = text.split_whitespace();
     let fault = match (words.next(), words.any(|word| word.starts_with("DHHC-"))) {
         (Some(secret), false) => return Ok(NvmeSecret(secret.to_owned())),

@@ -79,7 +79,7 @@ impl Format {
 
 /// People edit descriptors, so the encoding varies, and the opening comment may be gone.
 fn is_descriptor(head: &[u8]) -> bool {
-    let text = crate::snitch::text::decode(head);
+    let text = hedgerow_env::text::decode_lossy(head);
     let text = text.split('\0').next().unwrap_or_default().trim_start();
     let has = |key| text.lines().any(|line| line.trim_start().starts_with(key));
     text.starts_with("# Disk DescriptorFile") || has("version") && has("createType")

@@ -50,7 +50,7 @@ impl TokenText {
         if text == "-" {
             let mut bytes = Vec::new();
             (std::io::stdin().take(TOKEN_BYTES_MAX)).read_to_end(&mut bytes)?;
-            text = crate::snitch::text::decode(&bytes);
+            text = hedgerow_env::text::decode_lossy(&bytes);
         }
         // The whole command may be pasted, and a terminal or a mail may have wrapped it.
         let text = text.rsplit("cluster join ").next().unwrap_or_default();

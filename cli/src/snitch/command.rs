@@ -8,9 +8,10 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use hedgerow_env::text::decode_lossy;
 use hedgerow_protocol::Location;
 
-use super::text::{decode, fields, quoted};
+use super::text::{fields, quoted};
 use super::{Subject, location};
 
 /// Enough to ask an inventory service over the network.
@@ -61,7 +62,7 @@ fn locate_within(
     let output = output_of(&mut child, timeout);
     // Both fail only if it has ended already.
     child.kill().and_then(|()| child.wait()).ok();
-    let located = output.and_then(|bytes| parse(&decode(&bytes)));
+    let located = output.and_then(|bytes| parse(&decode_lossy(&bytes)));
     located.map_err(|problem| format!("{program} {problem}"))
 }
 
@@ -107,7 +108,7 @@ fn output_of(child: &mut Child, timeout: Duration) -> Result<Vec<u8>, String> {
         return Ok(output);
     }
     let said = wait_until(&mut || stderr.is_finished()).ok();
-    let said = decode(&said.and_then(|()| stderr.join().ok()).unwrap_or_default());
+    let said = decode_lossy(&said.and_then(|()| stderr.join().ok()).unwrap_or_default());
     Err(match said.trim().lines().next_back() {
         Some(last) => format!("failed ({status}): {}", quoted(last)),
         None => format!("failed ({status})"),

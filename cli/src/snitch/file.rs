@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::Path;
 
+use hedgerow_env::text::decode_lossy;
 use hedgerow_protocol::Location;
 
 use super::ranges::RangeTable;
-use super::text::{decode, fields, quoted};
+use super::text::{fields, quoted};
 use super::{Subject, location};
 
 /// Room for over ten thousand nodes; anything larger is another file.
@@ -48,7 +49,7 @@ struct Entries {
 impl Entries {
     fn parse(bytes: &[u8]) -> Result<Self, String> {
         let mut entries = Self::default();
-        let text = crate::text_file::without_fence(&decode(bytes));
+        let text = decode_lossy(bytes);
         for (number, line) in (1..).zip(text.lines()) {
             // Excel announces its separator in the first line.
             if number > 1 || !line.starts_with("sep=") {
@@ -234,11 +235,5 @@ mod tests {
         std::fs::remove_file(&path).unwrap();
         assert_eq!(large, Err("is larger than 1 MiB".into()));
         assert!(read(&path).unwrap_err().contains("cannot be read"));
-    }
-
-    #[test]
-    fn a_pasted_code_fence_is_accepted() {
-        let entries = Entries::parse(b"```text\nn1 dc-1 rack-1\n```\n").unwrap();
-        assert_eq!(entries.names.len(), 1);
     }
 }

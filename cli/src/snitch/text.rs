@@ -1,25 +1,7 @@
-//! Text as editors and spreadsheets save it: its encoding, lines, comments and fields.
+//! Text as editors and spreadsheets save it: its comments and fields.
 
 /// How much of a wrong value an error quotes.
 const QUOTED_CHARS_MAX: usize = 80;
-
-/// UTF-8 or UTF-16, with or without a byte-order mark, and with `\n` for every kind of line end.
-/// Bytes of another encoding become U+FFFD, which is an error only outside comments.
-pub(crate) fn decode(bytes: &[u8]) -> String {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let pairs = bytes.chunks(2);
-        let units = pairs.map(|pair| pair.try_into().map_or(0xfffd, unit));
-        String::from_utf16_lossy(&units.collect::<Vec<u16>>())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    // Invisible: byte-order marks, also of concatenated files, zero-width spaces, DOS's end of file.
-    let text = text.replace(['\u{feff}', '\u{200b}', '\u{1a}'], "");
-    text.replace("\r\n", "\n").replace('\r', "\n")
-}
 
 /// The fields of a line, without its comment; none for an empty line.
 ///

@@ -34,6 +34,7 @@ mod repoll;
 mod scheme;
 mod stream_io;
 mod tasks;
+pub mod text;
 mod timeslice;
 mod tuning;
 mod units;

@@ -42,9 +42,7 @@ impl SecretFile {
 
 impl Secrets {
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
-        // That drops a byte order mark, and the zeros of UTF-16.
-        let ascii = bytes.iter().filter(|it| it.is_ascii() && **it != 0);
-        let text = String::from_iter(ascii.copied().map(char::from));
+        let text = hedgerow_env::text::ascii(bytes);
         let lines = Vec::from_iter(text.split_whitespace().map(str::to_owned));
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=:-".contains(&byte);
         let is_secret = |it: &String| it.starts_with("DHHC-1:") && it.bytes().all(is_plain);

@@ -75,40 +75,8 @@ fn after_header(bytes: &[u8]) -> Option<&[u8]> {
 
 /// The text of `bytes`: UTF-8, or UTF-16 with a byte order mark, as PowerShell redirects output.
 pub(super) fn text(bytes: &[u8]) -> Result<Cow<'_, str>, HistoryError> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => Cow::Owned(utf16(rest, u16::from_le_bytes)?),
-        [0xfe, 0xff, rest @ ..] => Cow::Owned(utf16(rest, u16::from_be_bytes)?),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
-            Cow::Borrowed(std::str::from_utf8(rest).map_err(|error| {
-                let valid = String::from_utf8_lossy(&rest[..error.valid_up_to()]);
-                refused_after(&valid, "UTF-8 text or our binary form")
-            })?)
-        }
-    };
-    Ok(match text.contains('\r') {
-        true => Cow::Owned(with_newlines(&text)),
-        false => text,
+    hedgerow_env::text::decode(bytes).map_err(|malformed| {
+        let expected = "UTF-8 or UTF-16 text, or our binary form";
+        HistoryError::at(malformed.line, expected, "other bytes")
     })
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, HistoryError> {
-    let (pairs, odd) = bytes.as_chunks::<2>();
-    let mut text = String::new();
-    for decoded in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        let char = decoded.map_err(|_| refused_after(&text, "UTF-16 text"))?;
-        text.push(char);
-    }
-    match odd {
-        [] => Ok(text),
-        _ => Err(refused_after(&text, "UTF-16 text")),
-    }
-}
-
-fn with_newlines(text: &str) -> String {
-    text.replace("\r\n", "\n").replace('\r', "\n")
-}
-
-fn refused_after(valid: &str, expected: &str) -> HistoryError {
-    let line = 1 + with_newlines(valid).matches('\n').count() as u64;
-    HistoryError::at(line, expected, "other bytes")
 }

@@ -47,28 +47,7 @@ fn key_of(digits: &str) -> Option<Zeroizing<[u8; KEY_BYTES]>> {
 
 /// UTF-8 or UTF-16 with any line ending, as UTF-8 with line feeds.
 pub(super) fn decode(bytes: &[u8]) -> Zeroizing<String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units = (bytes.chunks(2)).map(|pair| pair.try_into().map_or(0xfffd, unit));
-        let characters = char::decode_utf16(units).map(|found| found.unwrap_or('\u{fffd}'));
-        characters.collect::<String>()
-    };
-    let decoded = Zeroizing::new(match bytes {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    });
-    let mut text = Zeroizing::new(String::with_capacity(decoded.len()));
-    let mut characters = decoded.chars().peekable();
-    while let Some(character) = characters.next() {
-        match character {
-            // Byte-order marks, also of concatenated files, zero-width spaces, DOS's end of file.
-            '\u{feff}' | '\u{200b}' | '\u{1a}' => {}
-            '\r' if characters.peek() == Some(&'\n') => {}
-            '\r' => text.push('\n'),
-            other => text.push(other),
-        }
-    }
-    text
+    Zeroizing::new(hedgerow_env::text::decode_lossy(bytes))
 }
 
 /// At least one key, in the order of the lines.

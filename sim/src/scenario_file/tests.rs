@@ -123,7 +123,6 @@ fn a_file_reads_the_same_however_it_was_saved() {
             .replace(' ', "\u{a0}")
             .replace('"', "\u{201d}")
             .into_bytes(),
-        format!("```toml\n{EXAMPLE}```\n").into_bytes(),
         [b"# Z\xfcrich\n", EXAMPLE.as_bytes()].concat(),
     ] {
         let clean = ScenarioFile::parse(EXAMPLE.as_bytes());

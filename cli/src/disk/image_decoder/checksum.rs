@@ -222,7 +222,7 @@ impl Decoder {
                 continue;
             }
             // It may be another user's, and about other files.
-            let text = crate::snitch::text::decode(&std::fs::read(&path).unwrap_or_default());
+            let text = hedgerow_env::text::decode_lossy(&std::fs::read(&path).unwrap_or_default());
             for line in text.lines() {
                 if !manifest_fields(line).is_some_and(|it| is_listed_as(directory, name, it.1)) {
                     continue;

@@ -38,7 +38,7 @@ impl Decoder {
             length <= DESCRIPTOR_BYTES_MAX,
             "it is too long for a VMDK descriptor"
         );
-        let text = crate::snitch::text::decode(&text);
+        let text = hedgerow_env::text::decode_lossy(&text);
         let extents = parse(&text)?;
         let sizes = extents.iter().map(|extent| extent.size_bytes);
         let size_bytes = sizes.fold(0, u64::saturating_add);

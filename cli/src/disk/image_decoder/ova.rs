@@ -78,7 +78,7 @@ impl Decoder {
         let mut text = Vec::new();
         archive.seek(SeekFrom::Start(manifest.offset_bytes))?;
         archive.take(manifest.size_bytes).read_to_end(&mut text)?;
-        let text = crate::snitch::text::decode(&text);
+        let text = hedgerow_env::text::decode_lossy(&text);
         let lines = text.lines().filter(|line| !line.trim().is_empty());
         let listed = lines
             .map(manifest_line)

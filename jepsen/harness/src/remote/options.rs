@@ -112,12 +112,11 @@ pub(super) fn read_text(path: &Path) -> anyhow::Result<String> {
         bytes.len() as u64 <= FILE_BYTES_MAX,
         "{name}: larger than 4 MiB"
     );
-    let text = String::from_utf8(bytes)
+    let text = hedgerow_env::text::decode(&bytes)
         .ok()
         .filter(|text| !text.contains('\0'));
     let text = text.with_context(|| format!("{name}: not UTF-8 text; save it as UTF-8"))?;
-    let text = text.trim_start_matches('\u{feff}');
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 impl RemoteOptions {
