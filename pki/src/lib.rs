@@ -16,6 +16,7 @@ mod pem;
 #[cfg(test)]
 mod tests;
 
+pub use self::pem::normalize_pem;
 pub use authority::{Authority, Order, is_host};
 pub use certificate::{Certificate, pem_expiry};
 pub use error::PkiError;
@@ -24,4 +25,3 @@ pub use host::{identify_host, outside_host_name};
 pub use identity::{expiry, identify, lifetime, subject_uri};
 pub use key::{PrivateKey, PublicKey};
 pub use outside::{HostAuthorities, read_authorities};
-pub use pem::normalize_pem;

@@ -3,22 +3,11 @@
 //!
 //! Invariant: a block that is cut off or damaged is an error, never skipped.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use ::pem::{EncodeConfig, LineEnding, Pem, PemError};
 
 use crate::PkiError;
 
 const BEGIN: &str = "-----BEGIN ";
-const DASHES: &str = "-----";
-/// RFC 7468 section 2.
-const LINE_CHARACTERS: usize = 64;
-/// Longer than any registered label. A label is quoted in errors, so it must not run into the data.
-const LABEL_BYTES_MAX: usize = 32;
-
-pub(crate) struct Block {
-    pub(crate) label: String,
-    pub(crate) der: Vec<u8>,
-}
 
 /// The blocks of `bytes` in the strict form of RFC 7468, without anything else.
 ///
@@ -28,65 +17,47 @@ pub fn normalize_pem(bytes: &[u8]) -> Result<String, PkiError> {
     let blocks = blocks(bytes)?;
     Ok(blocks
         .iter()
-        .map(|block| encode(&block.label, &block.der))
+        .map(|block| encode(block.tag(), block.contents()))
         .collect())
 }
 
 pub(crate) fn encode(label: &str, der: &[u8]) -> String {
-    let body = STANDARD.encode(der);
-    let mut text = format!("{BEGIN}{label}{DASHES}\n");
-    for line in body.as_bytes().chunks(LINE_CHARACTERS) {
-        text.extend(line.iter().copied().map(char::from));
-        text.push('\n');
-    }
-    format!("{text}-----END {label}{DASHES}\n")
+    let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
+    ::pem::encode_config(&Pem::new(label, der), config)
 }
 
 /// At least one block.
-pub(crate) fn blocks(bytes: &[u8]) -> Result<Vec<Block>, PkiError> {
-    // PEM is ASCII, so without its zero bytes UTF-16 of either byte order reads the same.
-    let ascii = bytes.iter().filter(|byte| **byte != 0 && byte.is_ascii());
-    let text: String = ascii.copied().map(char::from).collect();
-    let blocks: Vec<Block> = text
-        .split(BEGIN)
-        .skip(1)
-        .map(block)
-        .collect::<Result<_, _>>()?;
+pub(crate) fn blocks(bytes: &[u8]) -> Result<Vec<Pem>, PkiError> {
+    // The library would take the lines before a blank line for headers.
+    let text = hedgerow_env::text::ascii(bytes).replace(['\r', '\n'], " ");
+    // Its `parse_many` would skip a last block that is cut off.
+    let blocks = text.split(BEGIN).skip(1).map(block);
+    let blocks = blocks.collect::<Result<Vec<_>, _>>()?;
     if blocks.is_empty() {
         return Err(PkiError::invalid("not PEM: no line starts with -----BEGIN"));
     }
     Ok(blocks)
 }
 
-/// Reads the block whose `-----BEGIN ` precedes `text`.
-fn block(text: &str) -> Result<Block, PkiError> {
-    let is_label = |label: &str| {
-        let is_allowed = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == ' ';
-        label.len() <= LABEL_BYTES_MAX && label.chars().all(is_allowed)
+/// Reads the block whose `-----BEGIN ` precedes `text`. The library's errors may quote a key.
+fn block(text: &str) -> Result<Pem, PkiError> {
+    const PASSPHRASE: &str = "has a passphrase: remove it with `openssl pkey`";
+    let problem = match ::pem::parse([BEGIN, text].concat()) {
+        Ok(block) if block.tag().starts_with("ENCRYPTED") => PASSPHRASE,
+        Ok(block) => return Ok(block),
+        Err(_) if text.contains("Proc-Type:") => PASSPHRASE,
+        Err(PemError::InvalidData(_)) => "is not valid base64",
+        Err(_) => "has a damaged BEGIN line or no END line: is the file cut off?",
     };
-    let (label, rest) = (text.split_once(DASHES))
-        .filter(|(label, _)| is_label(label))
-        .ok_or_else(|| PkiError::invalid("a BEGIN line is damaged"))?;
-    let wrong = |problem: &str| PkiError::Invalid(format!("the {label} block {problem}"));
-    let (body, _) = (rest.split_once(&format!("-----END {label}{DASHES}")))
-        .ok_or_else(|| wrong("has no END line: is the file cut off?"))?;
-    if label.starts_with("ENCRYPTED") || body.contains("Proc-Type:") {
-        return Err(wrong("has a passphrase: remove it with `openssl pkey`"));
-    }
-    let body: String = body.split_ascii_whitespace().collect();
-    let der = STANDARD
-        .decode(body)
-        .map_err(|_| wrong("is not valid base64"))?;
-    let label = label.to_owned();
-    Ok(Block { label, der })
+    Err(PkiError::Invalid(format!("a PEM block {problem}")))
 }
 
 /// The contents of the blocks whose label ends in `label`; at least one.
 pub(crate) fn labelled(text: &str, label: &str) -> Result<Vec<Vec<u8>>, PkiError> {
     let blocks = blocks(text.as_bytes())?.into_iter();
     let found: Vec<_> = blocks
-        .filter(|block| block.label.ends_with(label))
-        .map(|block| block.der)
+        .filter(|block| block.tag().ends_with(label))
+        .map(Pem::into_contents)
         .collect();
     if found.is_empty() {
         return Err(PkiError::Invalid(format!("there is no {label} block")));

@@ -103,9 +103,10 @@ fn a_new_key_is_on_the_curve_that_the_manual_names() {
 #[test]
 fn a_signing_request_must_be_signed_with_its_key() {
     let request = PrivateKey::generate().unwrap().signing_request().unwrap();
-    let mut block = pem::blocks(request.as_bytes()).unwrap().remove(0);
-    *block.der.last_mut().unwrap() ^= 1;
-    let error = PublicKey::from_signing_request(&pem::encode(&block.label, &block.der));
+    let block = pem::blocks(request.as_bytes()).unwrap().remove(0);
+    let mut der = block.contents().to_vec();
+    *der.last_mut().unwrap() ^= 1;
+    let error = PublicKey::from_signing_request(&pem::encode(block.tag(), &der));
     assert!(error.unwrap_err().to_string().contains("its own key"));
 }
 

@@ -58,8 +58,8 @@ impl HostAuthorities {
         }
         let blocks = pem::blocks(bytes).map_err(|error| error.to_string())?;
         let labelled = |label| {
-            let found = blocks.iter().filter(move |block| block.label == label);
-            Vec::from_iter(found.map(|block| &block.der[..]))
+            let found = blocks.iter().filter(move |block| block.tag() == label);
+            Vec::from_iter(found.map(::pem::Pem::contents))
         };
         let stored = labelled("CERTIFICATE");
         let certificates = stored.iter().map(|der| parse(der));
