@@ -1,56 +1,36 @@
 //! Sets `tls.mode` or `seeds` in the text of a configuration file. Pure.
 //!
-//! Invariant: every other byte stays, comments and line endings included.
+//! Invariant: every other byte stays, comments and line endings included. So a value is replaced at
+//! its span: printing the whole document would drop carriage returns and a byte order mark.
 
 use anyhow::Context as _;
 use hedgerow_protocol::TlsMode;
-use serde::Deserialize;
-use toml::Spanned;
-
-use super::layout::quoted;
-
-#[derive(Deserialize)]
-struct File {
-    tls: Option<Table>,
-}
-
-#[derive(Deserialize)]
-struct Table {
-    mode: Option<Spanned<TlsMode>>,
-}
+use toml_edit::{Document, Item, Value};
 
 /// `text` with `mode`.
 pub(super) fn with_mode(text: &str, mode: TlsMode) -> anyhow::Result<String> {
-    let value = format!("\"{}\"", mode.name());
-    let file: File = toml::from_str(text)?;
-    let mut text = text.to_owned();
-    match file.tls {
+    let (document, value) = (Document::parse(text)?, Value::from(mode.name()));
+    match document.get("tls").map(|tls| tls.get("mode")) {
         None => {
             let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
-            text.push_str(&format!("{end}[tls]{end}mode = {value}{end}"));
+            Ok(format!("{text}{end}[tls]{end}mode = {value}{end}"))
         }
-        Some(Table { mode: None }) if mode == TlsMode::Required => {}
-        Some(table) => {
-            let present = table
-                .mode
-                .with_context(|| format!("set mode = {value} in [tls]"))?;
-            text.replace_range(present.span(), &value);
+        Some(None) if mode == TlsMode::Required => Ok(text.to_owned()),
+        Some(old) => {
+            replaced(text, old, &value).with_context(|| format!("set mode = {value} in [tls]"))
         }
     }
-    Ok(text)
 }
 
 /// `text` with `seeds`.
 pub(super) fn with_seeds(text: &str, seeds: &[String]) -> anyhow::Result<String> {
-    #[derive(Deserialize)]
-    struct Seeded {
-        seeds: Spanned<Vec<String>>,
-    }
-    let file: Seeded = toml::from_str(text)?;
-    let seeds: Vec<String> = seeds.iter().map(|seed| quoted(seed)).collect();
-    let mut text = text.to_owned();
-    text.replace_range(file.seeds.span(), &format!("[{}]", seeds.join(", ")));
-    Ok(text)
+    let (document, value) = (Document::parse(text)?, Value::from_iter(seeds));
+    replaced(text, document.get("seeds"), &value).with_context(|| format!("set seeds = {value}"))
+}
+
+fn replaced(text: &str, old: Option<&Item>, new: &Value) -> Option<String> {
+    let span = old?.as_value()?.span()?;
+    Some(format!("{}{new}{}", &text[..span.start], &text[span.end..]))
 }
 
 #[cfg(test)]

@@ -122,7 +122,7 @@ pub(crate) fn with_port(address: &str, port: u16) -> String {
 }
 
 /// `text` as a TOML string. JSON's escapes are all valid there, but JSON leaves DEL as it is.
-pub(super) fn quoted(text: &str) -> String {
+fn quoted(text: &str) -> String {
     serde_json::Value::from(text)
         .to_string()
         .replace('\u{7f}', "\\u007f")
