@@ -5,7 +5,6 @@ mod console;
 mod cost;
 mod determinism;
 mod disasters;
-mod duration;
 mod features;
 mod html;
 mod jobs;

@@ -41,7 +41,7 @@ pub(crate) struct Shrink {
     #[arg(long, value_parser = crate::parse_mutant_or_none)]
     mutant: Option<String>,
     /// Processor time to spend, such as 90s, 5m or 1h
-    #[arg(long, default_value = "5m", value_parser = crate::duration::parse)]
+    #[arg(long, default_value = "5m", value_parser = hedgerow_env::duration::parse)]
     budget: Duration,
     /// Processes at once [default: the machine's cores]
     #[arg(long, value_parser = crate::jobs::parse)]

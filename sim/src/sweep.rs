@@ -67,7 +67,7 @@ pub(crate) struct Sweep {
     #[arg(long)]
     no_html: bool,
     /// Begin no seed once so much time has passed, such as 90s, 30m or 8h
-    #[arg(long, value_parser = crate::duration::parse)]
+    #[arg(long, value_parser = hedgerow_env::duration::parse)]
     budget: Option<Duration>,
     /// Stop after this many failures
     #[arg(long, default_value_t = u64::MAX, hide_default_value = true, value_parser = clap::value_parser!(u64).range(1..))]

@@ -21,7 +21,7 @@ const UNITS: [Unit; 5] = [
     (HOUR_MS, &["h", "hr", "hrs", "hour", "hours"]),
     (MINUTE_MS, &["min", "m", "mins", "minute", "minutes"]),
     (SECOND_MS, &["s", "sec", "secs", "second", "seconds"]),
-    (1, &["ms"]),
+    (1, &["ms", "msec", "millisecond", "milliseconds"]),
 ];
 /// Read, but never printed. A month is 30 days, and a year 365.
 const LONG_UNITS: [Unit; 3] = [
@@ -29,8 +29,11 @@ const LONG_UNITS: [Unit; 3] = [
     (30 * DAY_MS, &["mo", "month", "months"]),
     (7 * DAY_MS, &["w", "week", "weeks"]),
 ];
-/// Finer than a millisecond of a day, and keeps the arithmetic within 128 bits.
-const DECIMALS_MAX: usize = 9;
+/// Only [`parse_precise`] reads these.
+const MICROSECOND: [&str; 5] = ["us", "µs", "μs", "microsecond", "microseconds"];
+const NANOSECONDS_PER_MS: u64 = 1_000_000;
+/// Finer than a nanosecond of a year, and keeps the arithmetic within 128 bits.
+const DECIMALS_MAX: usize = 18;
 
 /// One number with its unit.
 struct Part<'a> {
@@ -38,7 +41,8 @@ struct Part<'a> {
     /// As it was typed.
     unit: &'a str,
     unit_ms: u64,
-    length_ms: u64,
+    /// In the ticks that [`parts`] was asked for.
+    ticks: u64,
 }
 
 /// What the units before and after an `m` say about it.
@@ -69,8 +73,18 @@ impl Reading {
 /// A sentence that says what is wrong.
 pub fn parse(text: &str) -> Result<Duration, String> {
     let wrong = || format!("{text:?} is not a duration such as 30s, 5min, 1.5h or 2d");
-    let parts = parts(text).ok_or_else(wrong)?;
-    sum(text, &parts, |reading| reading != Reading::Months)
+    let parts = parts(text, 1).ok_or_else(wrong)?;
+    sum(text, &parts, |reading| reading != Reading::Months).map(Duration::from_millis)
+}
+
+/// Parses a simulated time. As [`parse`], but to the nanosecond, with `us`, and `m` is always minutes.
+///
+/// # Errors
+/// A sentence that says what is wrong.
+pub fn parse_precise(text: &str) -> Result<Duration, String> {
+    let wrong = || format!("{text:?} is not a time such as \"250ms\", \"1.5s\" or \"2m30s\"");
+    let parts = parts(text, NANOSECONDS_PER_MS).ok_or_else(wrong)?;
+    sum(text, &parts, |_| true).map(Duration::from_nanos)
 }
 
 /// As [`parse`], in whole seconds from 1 up.
@@ -93,7 +107,8 @@ pub fn parse_retention(text: &str) -> Result<Duration, String> {
 fn whole_seconds(text: &str, is_minutes: fn(Reading) -> bool) -> Result<Duration, String> {
     let wrong =
         || format!("{text:?} is not a time with a unit, such as 30s, 15min, 12h, 7d or 6mo");
-    let time = sum(text, &parts(text).ok_or_else(wrong)?, is_minutes)?;
+    let parts = parts(text, 1).ok_or_else(wrong)?;
+    let time = Duration::from_millis(sum(text, &parts, is_minutes)?);
     if time.is_zero() || time.subsec_millis() != 0 {
         return Err(format!("{text:?}: use whole seconds, and at least 1s"));
     }
@@ -101,13 +116,9 @@ fn whole_seconds(text: &str, is_minutes: fn(Reading) -> bool) -> Result<Duration
 }
 
 /// Refuses every `M`, and each `m` whose reading fails `is_minutes`.
-fn sum(
-    text: &str,
-    parts: &[Part<'_>],
-    is_minutes: fn(Reading) -> bool,
-) -> Result<Duration, String> {
+fn sum(text: &str, parts: &[Part<'_>], is_minutes: fn(Reading) -> bool) -> Result<u64, String> {
     let unit_ms = |index: usize| parts.get(index).map(|part| part.unit_ms);
-    let mut total_ms = 0_u64;
+    let mut ticks = 0_u64;
     for (index, part) in parts.iter().enumerate() {
         let reading = Reading::between(index.checked_sub(1).and_then(unit_ms), unit_ms(index + 1));
         if part.unit == "M" || part.unit == "m" && !is_minutes(reading) {
@@ -116,24 +127,28 @@ fn sum(
                 "{text:?} is ambiguous: write {number}mo for months, or {number}min for minutes"
             ));
         }
-        total_ms = total_ms.saturating_add(part.length_ms);
+        ticks = ticks.saturating_add(part.ticks);
     }
-    Ok(Duration::from_millis(total_ms))
+    Ok(ticks)
 }
 
-fn parts(text: &str) -> Option<Vec<Part<'_>>> {
+fn parts(text: &str, ticks_per_ms: u64) -> Option<Vec<Part<'_>>> {
     let (mut rest, mut parts) = (text.trim(), Vec::new());
     loop {
         let (number, tail) = split(rest, |c| c.is_ascii_digit() || c == '.');
-        let (unit, tail) = split(tail.trim_start(), |c| c.is_ascii_alphabetic());
+        let (unit, tail) = split(tail.trim_start(), char::is_alphabetic);
         let mut units = UNITS.into_iter().chain(LONG_UNITS);
-        let (unit_ms, _) =
-            units.find(|(_, names)| names.iter().any(|name| name.eq_ignore_ascii_case(unit)))?;
+        let is_named = |names: &[&str]| names.iter().any(|name| name.eq_ignore_ascii_case(unit));
+        let (unit_ms, unit_ticks) = match units.find(|(_, names)| is_named(names)) {
+            Some((unit_ms, _)) => (unit_ms, unit_ms * ticks_per_ms),
+            None if ticks_per_ms >= 1_000 && is_named(&MICROSECOND) => (0, ticks_per_ms / 1_000),
+            None => return None,
+        };
         parts.push(Part {
             number,
             unit,
             unit_ms,
-            length_ms: scaled(number, unit_ms)?,
+            ticks: scaled(number, unit_ticks)?,
         });
         rest = tail.trim_start();
         if rest.is_empty() {
@@ -258,6 +273,21 @@ mod tests {
                 .sum();
             assert_eq!(parse_retention(&text(ms)), Ok(Duration::from_millis(ms)));
         }
+    }
+
+    #[test]
+    fn a_precise_time_keeps_its_nanoseconds() {
+        for (typed, nanoseconds) in [
+            ("1.5us", 1_500),
+            ("0.25 msec", 250_000),
+            ("1ms 2µs", 1_002_000),
+            ("0.30000000000000004s", 300_000_000),
+            ("1m1d", 86_460_000_000_000),
+        ] {
+            let time = Duration::from_nanos(nanoseconds);
+            assert_eq!(parse_precise(typed), Ok(time), "{typed}");
+        }
+        assert!(parse_precise("6M").is_err());
     }
 
     #[test]

@@ -68,7 +68,7 @@ struct TypedSize {
 }
 
 /// Keeps the numerator within 128 bits.
-const DECIMALS_MAX: usize = 9;
+const DECIMALS_MAX: usize = 18;
 
 impl TypedSize {
     fn parse(text: &str) -> Result<Self, String> {
@@ -78,7 +78,7 @@ impl TypedSize {
             .unwrap_or(trimmed.len());
         let (digits, unit) = trimmed.split_at(split);
         let (whole, decimals) = digits.split_once('.').unwrap_or((digits, ""));
-        if whole.is_empty() {
+        if whole.is_empty() && decimals.is_empty() {
             return Err(format!("{text:?} is not a size such as 10GiB"));
         }
         if decimals.len() > DECIMALS_MAX || decimals.contains('.') || unit.starts_with(',') {
@@ -98,7 +98,7 @@ impl TypedSize {
                 ));
             }
         };
-        let whole: u64 = whole.parse().map_err(|_| too_large(text))?;
+        let whole: u64 = format!("0{whole}").parse().map_err(|_| too_large(text))?;
         let mut numerator = u128::from(fitted(u128::from(whole) << shift, text)?.0);
         let mut denominator = 1;
         for digit in decimals.bytes() {
@@ -136,6 +136,8 @@ mod tests {
             ("10 gb", 10 << 30),
             ("1.1k", 1126),
             ("1.5m", 3 << 19),
+            (".5G", 1 << 29),
+            ("0.30000000000000004k", 307),
             ("1EiB", 1 << 60),
         ] {
             assert_eq!(parse_byte_count(text), Ok(ByteCount(bytes)), "{text}");
@@ -158,7 +160,7 @@ mod tests {
             "1,5G",
             "10i",
             "99999999999999999999999",
-            "1.0000000001G",
+            "1.0000000000000000001G",
         ] {
             assert!(parse_byte_count(text).is_err(), "{text}");
             assert!(parse_disk_size(text, 512).is_err(), "{text}");

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hedgerow_env::duration;
+use hedgerow_env::{duration, parse_disk_size};
 use serde_json::{Map, Value, json};
 
 use crate::disk::Disk;
@@ -184,7 +184,7 @@ fn value(key: &str, text: &str, form: Form) -> Result<Value> {
 /// rounding would turn it into a volume of 1 MiB.
 pub(crate) fn volume_size(text: &str) -> Result<u64> {
     let bytes = size("size", text)?;
-    if bytes < MIB && split_unit(text).1.is_empty() {
+    if bytes < MIB && !text.contains(char::is_alphabetic) {
         let message = format!("size={text:?} has no unit: use a size such as 512MiB or 10GiB");
         return Err(Kind::Invalid.because(message));
     }
@@ -193,14 +193,8 @@ pub(crate) fn volume_size(text: &str) -> Result<u64> {
 
 /// Bytes of `10G`, `10GB`, `10Gi` or `1.5 GiB`, rounded up. All units are binary, as in the CLI.
 fn size(key: &str, text: &str) -> Result<u64> {
-    let bytes = || {
-        let (number, unit) = split_unit(text);
-        let unit = unit.strip_suffix('b').unwrap_or(&unit);
-        let units = ["", "k", "m", "g", "t", "p", "e"];
-        let is_unit = |one: &&str| unit == *one || !one.is_empty() && unit == format!("{one}i");
-        scaled(number, 1 << (10 * units.iter().position(is_unit)?))
-    };
-    let bytes = bytes().filter(|bytes| (1..=SIZE_BYTES_MAX).contains(bytes));
+    let bytes = parse_disk_size(text, 1).ok().map(|size| size.0);
+    let bytes = bytes.filter(|bytes| (1..=SIZE_BYTES_MAX).contains(bytes));
     let advice = "use a size such as 512MiB or 10GiB, above 0 and at most 1EiB";
     bytes.ok_or_else(|| Kind::Invalid.because(format!("{key}={text:?}: {advice}")))
 }
@@ -214,21 +208,6 @@ fn bytes_per_second(text: &str) -> Option<u64> {
 fn seconds(key: &str, parsed: std::result::Result<Duration, String>) -> Result<Value> {
     let time = parsed.map_err(|problem| Kind::Invalid.because(format!("{key}: {problem}")))?;
     Ok(time.as_secs().into())
-}
-
-/// A decimal `number` times `unit`, rounded up.
-fn scaled(number: &str, unit: u64) -> Option<u64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
-    let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
-    u64::try_from(digits.checked_mul(unit.into())?.div_ceil(divisor)).ok()
-}
-
-fn split_unit(text: &str) -> (&str, String) {
-    let text = text.trim();
-    let end = text.find(|one: char| !one.is_ascii_digit() && one != '.');
-    let (number, unit) = text.split_at(end.unwrap_or(text.len()));
-    (number, unit.trim().to_ascii_lowercase())
 }
 
 #[cfg(test)]

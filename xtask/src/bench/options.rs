@@ -282,17 +282,10 @@ fn parse_setting(text: &str) -> Result<String, String> {
 
 /// All units are binary, as in `hedgerow`.
 fn parse_size(text: &str) -> Result<u64, String> {
-    let unit = text.trim_start_matches(|one: char| one.is_ascii_digit());
-    let unit_bytes = match unit.trim().to_ascii_uppercase().as_str() {
-        "M" | "MB" | "MI" | "MIB" => LARGE_BYTES,
-        "G" | "GB" | "GI" | "GIB" => 1 << 30,
-        "T" | "TB" | "TI" | "TIB" => 1 << 40,
-        _ => return Err("expected a whole number with a unit, such as 512MiB or 2GiB".into()),
-    };
-    let count = text[..text.len() - unit.len()].parse::<u64>().ok();
-    let bytes = count.and_then(|count| count.checked_mul(unit_bytes));
-    let bytes = bytes.filter(|bytes| SIZES.contains(bytes));
-    bytes.ok_or_else(|| "expected 16MiB to 16TiB".into())
+    let bytes = hedgerow_env::parse_byte_count(text)?.0;
+    let fits = SIZES.contains(&bytes) && bytes.is_multiple_of(LARGE_BYTES);
+    fits.then_some(bytes)
+        .ok_or_else(|| "expected whole MiB, from 16MiB to 16TiB".into())
 }
 
 #[cfg(test)]
@@ -335,7 +328,7 @@ mod tests {
     fn sizes_are_binary_and_bad_values_are_refused() {
         assert_eq!(parse_size("2GiB"), Ok(2 << 30));
         assert_eq!(parse_size("64m"), Ok(64 << 20));
-        for size in ["", "5", "G", "1.5G", "-1G", "1M", "99999999999T", "1é"] {
+        for size in ["", "5", "G", "16.5M", "-1G", "1M", "99999999999T", "1é"] {
             assert!(parse_size(size).is_err(), "{size}");
         }
         for line in ["--rounds 0", "--without all", "--protocols rbd", "--fast"] {

@@ -205,7 +205,7 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("hedgerow-volumes", &["hedgerow-env"]),
-    ("xtask", &[]),
+    ("xtask", &["hedgerow-env"]),
 ];
 
 /// Edges that only a crate's tests and examples may have: for the in-memory network, for real
