@@ -686,8 +686,8 @@ mod tests {
 
     #[test]
     fn a_portal_is_kept_only_once_it_serves_and_never_when_it_cannot() {
-        let name = format!("hedgerow-dev-{}", std::process::id());
-        let directory = std::env::temp_dir().join(name);
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = temporary.path().join("dev");
         let wrong = prepare(&directory, Some("nonsense")).err().unwrap();
         assert_eq!(
             wrong.to_string(),
@@ -703,6 +703,5 @@ mod tests {
         let again = prepare(&directory, None).unwrap();
         assert_eq!(again.file.iscsi, "127.0.0.1:33001");
         assert_eq!(again.file.rpc, first.file.rpc);
-        std::fs::remove_dir_all(&directory).unwrap();
     }
 }

@@ -158,8 +158,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_dropped_move_kills_what_the_command_has_started() {
-        let folder = std::env::temp_dir().join(format!("hedgerow-route-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().to_owned();
         let command = script("sleep 600 & echo $! > new; mv new pid; wait", &folder);
         let started = async {
             loop {
@@ -173,7 +173,6 @@ mod tests {
         else {
             panic!("the command has ended");
         };
-        std::fs::remove_dir_all(&folder).unwrap();
         assert!(child.exists());
         drop(moving);
         let ended = async {

@@ -55,7 +55,8 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the check reads real files")]
     fn only_a_file_that_others_can_read_gets_a_warning() {
-        let path = std::env::temp_dir().join(format!("hedgerow-secret-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let path = temporary.path().join("secret");
         std::fs::write(&path, "secret").unwrap();
         for (mode, warns) in [(0o600, false), (0o400, false), (0o640, true), (0o604, true)] {
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();

@@ -144,7 +144,8 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the policy is a real file")]
     fn an_error_in_a_policy_names_its_file_and_line() {
-        let path = std::env::temp_dir().join(format!("hedgerow-policy-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let path = temporary.path().join("policy");
         let read = |text: &str| {
             std::fs::write(&path, text).unwrap();
             read_policy(&path).map_err(|error| error.to_string())
@@ -165,7 +166,6 @@ mod tests {
                 "{error}"
             );
         }
-        std::fs::remove_file(&path).unwrap();
         let refusal = AdminError::new(ErrorCode::Invalid, "the policy is refused: no Effect");
         let named = naming_policy(Some("p.json".into()))(refusal);
         assert_eq!(named.message, "the policy in p.json is refused: no Effect");

@@ -1,15 +1,17 @@
 //! The real file system, in a folder of its own below the target folder.
 
 use bytes::Bytes;
+use tempfile::TempDir;
 
 use super::*;
 
-pub(super) fn root(name: &str) -> PathBuf {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../target/tmp/disk")
-        .join(format!("{name}-{}", std::process::id()));
-    std::fs::remove_dir_all(&root).ok();
-    root
+/// A temporary folder, and a path in it that does not exist yet.
+pub(super) fn root() -> (TempDir, PathBuf) {
+    let parent = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tmp/disk");
+    std::fs::create_dir_all(&parent).unwrap();
+    let folder = tempfile::tempdir_in(parent).unwrap();
+    let root = folder.path().join("root");
+    (folder, root)
 }
 
 pub(super) fn block_on<T>(future: impl Future<Output = T>) -> T {
@@ -49,7 +51,7 @@ on_both_backends!(
 );
 
 fn files_behave_as_the_seam_says(io_uring: bool) {
-    let root = root(&format!("files-{io_uring}"));
+    let (_folder, root) = root();
     let disk = open_with(&root, io_uring);
     block_on(async {
         assert_eq!(disk.list("a/b").await.unwrap(), Vec::<String>::new());
@@ -103,11 +105,10 @@ fn files_behave_as_the_seam_says(io_uring: bool) {
             Err(DiskError::NotFound { .. })
         ));
     });
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 fn blocking_files_fill_their_buffers_or_fail(io_uring: bool) {
-    let root = root(&format!("blocking-{io_uring}"));
+    let (_folder, root) = root();
     let disk = open_with(&root, io_uring);
     let file = disk.open_blocking("pages", OpenMode::Create).unwrap();
     file.resize(4096).unwrap();
@@ -118,11 +119,10 @@ fn blocking_files_fill_their_buffers_or_fail(io_uring: bool) {
     assert_eq!(buffer, [7; 96]);
     assert!(file.read_at(4001, &mut buffer).is_err(), "past the end");
     assert_eq!(file.length().unwrap(), 4096);
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 fn paths_cannot_leave_the_root(io_uring: bool) {
-    let root = root(&format!("confined-{io_uring}"));
+    let (_folder, root) = root();
     let disk = open_with(&root, io_uring);
     std::os::unix::fs::symlink("/etc/hostname", root.join("link")).unwrap();
     block_on(async {
@@ -148,12 +148,11 @@ fn paths_cannot_leave_the_root(io_uring: bool) {
             "links are not followed"
         );
     });
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 #[test]
 fn a_root_is_made_with_all_that_lacks_above_it() {
-    let root = root("above");
+    let (_folder, root) = root();
     let below = root.join("a/b/c");
     create_root(&below).unwrap();
     create_root(&below).unwrap();
@@ -161,12 +160,11 @@ fn a_root_is_made_with_all_that_lacks_above_it() {
     OsDisk::open(&root).unwrap();
     let below_a_file = root.join(LOCK_NAME).join("d");
     assert!(create_root(&below_a_file).is_err());
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 #[test]
 fn the_name_of_a_new_root_is_synced_and_each_new_one_above_it() {
-    let root = root("synced");
+    let (_folder, root) = root();
     create_root(&root).unwrap();
     let below = root.join("a/b");
     let mut synced = Vec::new();
@@ -177,11 +175,10 @@ fn the_name_of_a_new_root_is_synced_and_each_new_one_above_it() {
     });
     created.unwrap();
     assert_eq!(synced, [root.clone(), root.join("a")]);
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 fn a_root_has_one_owner_at_a_time(io_uring: bool) {
-    let root = root(&format!("locked-{io_uring}"));
+    let (_folder, root) = root();
     let disk = open_with(&root, io_uring);
     let file = disk.open_blocking("file", OpenMode::Create).unwrap();
     assert!(matches!(
@@ -192,19 +189,18 @@ fn a_root_has_one_owner_at_a_time(io_uring: bool) {
     assert!(OsDisk::open(&root).is_err(), "a file of it is still open");
     drop(file);
     OsDisk::open(&root).unwrap();
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 /// A directory on another file system than [`root`].
-fn elsewhere(name: &str) -> PathBuf {
-    let path = PathBuf::from(format!("/dev/shm/hedgerow-{name}-{}", std::process::id()));
-    create_root(&path).unwrap();
-    path
+fn elsewhere() -> (TempDir, PathBuf) {
+    let folder = tempfile::tempdir_in("/dev/shm").unwrap();
+    let path = folder.path().to_owned();
+    (folder, path)
 }
 
 #[test]
 fn a_directory_sync_reaches_upwards_once_and_not_beyond_its_file_system() {
-    let (root, other) = (root("upwards"), elsewhere("upwards"));
+    let ((_near, root), (_far, other)) = (root(), elsewhere());
     create_root(&root.join("near/journal")).unwrap();
     create_root(&other.join("journal")).unwrap();
     std::os::unix::fs::symlink(&other, root.join("far")).unwrap();
@@ -221,15 +217,10 @@ fn a_directory_sync_reaches_upwards_once_and_not_beyond_its_file_system() {
     assert_eq!(synced("near/journal"), ["near/journal", "near", ""]);
     assert_eq!(synced("near/journal"), ["near/journal"]);
     assert_eq!(synced("far/journal"), ["far/journal", "far"]);
-    std::fs::remove_dir_all(&root).unwrap();
-    std::fs::remove_dir_all(&other).unwrap();
 }
 
 fn a_directory_that_is_not_there_yet_is_on_the_file_system_of_its_pool(io_uring: bool) {
-    let (root, other) = (
-        root(&format!("mounts-{io_uring}")),
-        elsewhere(&format!("mounts-{io_uring}")),
-    );
+    let ((_near, root), (_far, other)) = (root(), elsewhere());
     let disk = open_with(&root, io_uring);
     std::os::unix::fs::symlink(&other, root.join("pool")).unwrap();
     block_on(async {
@@ -243,11 +234,10 @@ fn a_directory_that_is_not_there_yet_is_on_the_file_system_of_its_pool(io_uring:
         let dangling = disk.mount_point("pool/extents").await;
         assert!(matches!(dangling, Err(DiskError::NotFound { .. })));
     });
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 fn a_directory_that_vanishes_is_not_created_again(io_uring: bool) {
-    let root = root(&format!("vanishes-{io_uring}"));
+    let (_folder, root) = root();
     let disk = open_with(&root, io_uring);
     block_on(async {
         disk.open("pool/extents/1", OpenMode::Create).await.unwrap();
@@ -257,12 +247,11 @@ fn a_directory_that_vanishes_is_not_created_again(io_uring: bool) {
         assert!(matches!(refused, Some(DiskError::NotFound { .. })));
     });
     assert!(!root.join("pool").exists());
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 #[test]
 fn a_directory_is_created_again_once_it_is_forgotten() {
-    let root = root("forgotten");
+    let (_folder, root) = root();
     let disk = open_with(&root, false);
     block_on(async {
         let file = disk.open("pool/extents/1", OpenMode::Create).await.unwrap();
@@ -275,12 +264,11 @@ fn a_directory_is_created_again_once_it_is_forgotten() {
         disk.forget("pool");
         disk.open("pool/extents/2", OpenMode::Create).await.unwrap();
     });
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 #[test]
 fn a_released_root_keeps_only_the_drive_with_a_call_in_flight() {
-    let root = root("released");
+    let (_folder, root) = root();
     let former = open_with(&root, false);
     let _file = former.open_blocking("pool/file", OpenMode::Create).unwrap();
     let in_flight = block_on(former.shares.of("pool/file").turn());
@@ -291,7 +279,6 @@ fn a_released_root_keeps_only_the_drive_with_a_call_in_flight() {
     drop(in_flight);
     former.release();
     next.open_blocking("pool/file", OpenMode::Existing).unwrap();
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 #[test]

@@ -4,12 +4,12 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_env::{Env, KeyError, KeyService};
 use hedgerow_net::testing::MemoryNetwork;
+use tempfile::TempDir;
 
 use crate::{KeyCommand, KeyFile, Provider};
 
@@ -18,26 +18,18 @@ const SECRET: &[u8] = b"thirty-two bytes of a data key..";
 /// A directory that is removed afterwards.
 struct Rig {
     env: Env,
-    directory: PathBuf,
-}
-
-impl Drop for Rig {
-    fn drop(&mut self) {
-        fs::remove_dir_all(&self.directory).ok();
-    }
+    directory: TempDir,
 }
 
 impl Rig {
-    fn new(test: &str) -> Self {
-        let name = format!("hedgerow-kms-{test}-{}", std::process::id());
-        let directory = std::env::temp_dir().join(name);
-        fs::create_dir_all(&directory).unwrap();
+    fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
         let env = MemoryNetwork::new(1).env();
         Self { env, directory }
     }
 
     fn file(&self, name: &str) -> (KeyFile, Arc<dyn KeyService>) {
-        let file = KeyFile::new(self.directory.join(name));
+        let file = KeyFile::new(self.directory.path().join(name));
         assert!(file.create(&self.env).unwrap().is_some());
         (file.clone(), Provider::File(file).into_service(&self.env))
     }
@@ -47,7 +39,7 @@ impl Rig {
         KeyCommand {
             program: "sh".into(),
             arguments: ["-c", script, "sh"].map(String::from).into(),
-            directory: self.directory.clone(),
+            directory: self.directory.path().to_owned(),
         }
     }
 
@@ -58,7 +50,7 @@ impl Rig {
 
 #[tokio::test]
 async fn a_key_file_keeps_old_keys_and_a_copy_counts_at_once() {
-    let rig = Rig::new("rotation");
+    let rig = Rig::new();
     let ((file, service), (other_file, other)) = (rig.file("a"), rig.file("b"));
     let first = service.first_key().await.unwrap();
     let wrapped = service.wrap(&first, b"ring 1", SECRET).await.unwrap();
@@ -76,7 +68,7 @@ async fn a_key_file_keeps_old_keys_and_a_copy_counts_at_once() {
 
 #[tokio::test]
 async fn another_context_or_any_change_is_a_wrong_key() {
-    let rig = Rig::new("changes");
+    let rig = Rig::new();
     let (_, service) = rig.file("keys");
     let master = service.first_key().await.unwrap();
     let wrapped = service.wrap(&master, b"ring 1", SECRET).await.unwrap();
@@ -96,7 +88,7 @@ async fn another_context_or_any_change_is_a_wrong_key() {
 
 #[tokio::test]
 async fn a_key_file_is_closed_to_others_and_keeps_its_mode_and_comments() {
-    let rig = Rig::new("modes");
+    let rig = Rig::new();
     let (file, _) = rig.file("keys");
     let (path, mode) = (file.path(), || {
         file.path().metadata().unwrap().mode() & 0o777
@@ -121,7 +113,7 @@ async fn a_key_file_is_closed_to_others_and_keeps_its_mode_and_comments() {
 
 #[tokio::test]
 async fn a_command_that_authenticates_nothing_still_gives_no_garbage() {
-    let rig = Rig::new("command");
+    let rig = Rig::new();
     let service = rig.script(
         r"case $1:$2 in create:) echo key-1;; wrap:*) base64;; unwrap:key-1) base64 -d;;
           *) base64 -d | tr a-y b-z;; esac",
@@ -138,7 +130,7 @@ async fn a_command_that_authenticates_nothing_still_gives_no_garbage() {
 
 #[tokio::test]
 async fn each_failure_of_a_command_names_its_cause() {
-    let rig = Rig::new("failures");
+    let rig = Rig::new();
     for (script, master, cause) in [
         (
             "echo sealed >&2; exit 1",
@@ -165,7 +157,7 @@ async fn each_failure_of_a_command_names_its_cause() {
 
 #[tokio::test]
 async fn a_command_that_is_late_is_killed_with_its_children() {
-    let rig = Rig::new("late");
+    let rig = Rig::new();
     let command = rig.command("sleep 600 & echo $! >pid; wait");
     let deadline = rig.env.now() + Duration::from_millis(500);
     let error = command.run(&rig.env, &[], &[], deadline).unwrap_err();
@@ -174,7 +166,7 @@ async fn a_command_that_is_late_is_killed_with_its_children() {
         "{error}"
     );
     // On a very slow machine it is killed before it has a child.
-    let pid = fs::read_to_string(rig.directory.join("pid")).unwrap_or_default();
+    let pid = fs::read_to_string(rig.directory.path().join("pid")).unwrap_or_default();
     let is_asleep = || {
         let status = fs::read_to_string(format!("/proc/{}/stat", pid.trim().parse().unwrap_or(0)));
         status.is_ok_and(|status| status.contains("(sleep) S"))
@@ -184,10 +176,13 @@ async fn a_command_that_is_late_is_killed_with_its_children() {
 
 #[tokio::test]
 async fn a_key_file_is_installed_on_another_node_and_overwrites_none() {
-    let rig = Rig::new("install");
+    let rig = Rig::new();
     let (original, service) = rig.file("original");
     let text = async || service.key_file().await.unwrap().unwrap();
-    let (first, copy) = (text().await, KeyFile::new(rig.directory.join("copy")));
+    let (first, copy) = (
+        text().await,
+        KeyFile::new(rig.directory.path().join("copy")),
+    );
     for _ in 0..2 {
         assert_eq!(copy.install(first.expose()), Ok(Vec::new()));
     }
@@ -200,7 +195,7 @@ async fn a_key_file_is_installed_on_another_node_and_overwrites_none() {
     assert_eq!(fs::read(copy.path()).unwrap(), bytes);
     assert_eq!(original.install(first.expose()), Ok(Vec::new()));
 
-    let other = KeyFile::new(rig.directory.join("other"));
+    let other = KeyFile::new(rig.directory.path().join("other"));
     assert!(other.install(b"no key").is_err() && !other.path().exists());
     assert!(rig.script("cat").key_file().await.unwrap().is_none());
 }

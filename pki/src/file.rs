@@ -6,7 +6,7 @@
 use std::fs::{OpenOptions, Permissions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::{PkiError, normalize_pem};
 
@@ -90,23 +90,16 @@ fn write(
         io::ErrorKind::AlreadyExists => io::ErrorKind::NotADirectory.into(),
         _ => error,
     })?;
-    let mut temporary = absolute.clone().into_os_string();
-    temporary.push(format!(".{}.tmp", std::process::id()));
-    let temporary = PathBuf::from(temporary);
-    // An earlier process with this id may have crashed here.
-    std::fs::remove_file(&temporary).ok();
     let mut options = OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .mode(mode)
-        .open(&temporary)?;
-    let written = (file.set_permissions(Permissions::from_mode(mode)))
-        .and_then(|()| file.write_all(text.as_bytes()))
-        .and_then(|()| file.sync_all())
-        .and_then(|()| publish(&temporary));
-    std::fs::remove_file(&temporary).ok();
-    written?;
+    options.write(true).create_new(true).mode(mode);
+    let temporary = tempfile::Builder::new().make_in(directory, |new| options.open(new))?;
+    let (mut file, temporary) = temporary.into_parts();
+    file.set_permissions(Permissions::from_mode(mode))?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    publish(&temporary)?;
+    // Removed before the directory is synced, so that a crash leaves no second name of a key.
+    drop(temporary);
     for changed in directory.ancestors().take(existing + 1) {
         OpenOptions::new().read(true).open(changed)?.sync_all()?;
     }

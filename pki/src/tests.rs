@@ -167,7 +167,8 @@ fn damaged_pem_is_refused_without_quoting_it() {
 
 #[test]
 fn a_file_is_private_and_is_replaced_only_on_request() {
-    let directory = std::env::temp_dir().join(format!("hedgerow-pki-{}", std::process::id()));
+    let temporary = tempfile::tempdir().unwrap();
+    let directory = temporary.path().to_owned();
     let path = directory.join("tls/key.pem");
     let [first, second] = [(); 2].map(|()| PrivateKey::generate().unwrap().to_pem());
     create_file(&path, &first, MODE_SECRET).unwrap();
@@ -178,5 +179,4 @@ fn a_file_is_private_and_is_replaced_only_on_request() {
     assert_eq!(read_pem(&path).unwrap(), second);
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(directory.join("tls").read_dir().unwrap().count(), 1);
-    std::fs::remove_dir_all(directory).unwrap();
 }

@@ -137,17 +137,18 @@ impl MeasureCost {
         }
         let name = name_of(workload);
         eprintln!("hedgerow-sim: running {name} under callgrind, which may take minutes");
-        let directory = match &self.profile {
-            Some(directory) => directory.join(&name),
-            None => std::env::temp_dir().join(format!("hedgerow-cost-{}", std::process::id())),
+        let temporary;
+        let parent = match &self.profile {
+            Some(profile) => profile.as_path(),
+            None => {
+                temporary = tempfile::tempdir()?;
+                temporary.path()
+            }
         };
-        std::fs::create_dir_all(directory.parent().unwrap_or(&directory))?;
+        let directory = parent.join(&name);
+        std::fs::create_dir_all(parent)?;
         std::fs::create_dir(&directory).with_context(|| directory.display().to_string())?;
-        let counted = under_callgrind(&directory, (seed, &name, operations), &cost);
-        if self.profile.is_none() {
-            std::fs::remove_dir_all(&directory)?;
-        }
-        let counted = counted?;
+        let counted = under_callgrind(&directory, (seed, &name, operations), &cost)?;
         row.extend(cost.instruction_row(&counted));
         Ok((row, Some(counted.longest_poll().0.to_owned())))
     }

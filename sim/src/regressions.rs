@@ -372,24 +372,22 @@ fn shows_under_another_seed(
     result: &mut Result,
 ) -> std::result::Result<bool, Wrong> {
     let name = result.tape.file_stem().unwrap_or_default().to_owned();
-    let (name, process) = (name.to_string_lossy(), std::process::id());
+    let folder = tempfile::TempDir::with_prefix("hedgerow-sim-");
+    let mut folder = folder.map_err(|error| unreadable(&result.tape, error.to_string()))?;
     for number in 1..=options.other_seeds {
         let seed = other_seed(tape.script.plan.seed, number);
-        let file = format!("hedgerow-sim-{process}-{name}-{seed}.json");
-        let file = std::env::temp_dir().join(file);
+        let file = folder
+            .path()
+            .join(format!("{}-{seed}.json", name.display()));
         let written = ResultFile::write(&file, &tape.with_seed(seed).text());
         written.map_err(|error| unreadable(&file, error.to_string()))?;
         // What breaks off before it can tell shows nothing.
         let shown = replay(&planted(&file, mutant), &mut result.seconds).unwrap_or_default();
-        let is_shown = is_expected(tape, shown.as_ref());
-        if is_shown {
+        if is_expected(tape, shown.as_ref()) {
             result.seed = Some(seed);
             result.sound.clone_from(&file);
             // If it fails the file stays: whoever looks for the cause needs it.
-            must_pass(options, result)?;
-        }
-        drop(std::fs::remove_file(file));
-        if is_shown {
+            must_pass(options, result).inspect_err(|_| folder.disable_cleanup(true))?;
             return Ok(true);
         }
     }

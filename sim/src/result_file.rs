@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn files_are_known_to_be_writable_before_they_are_written() {
-        let folder = std::env::temp_dir().join(format!("result-file-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().to_owned();
         let path = folder.join("new/one/seeds.json");
         let open = |path: &Path| ResultFile::open(Some(path));
         let file = open(&path).expect("its directories are made");
@@ -113,7 +114,6 @@ mod tests {
             "a file is no directory"
         );
         assert!(matches!(ResultFile::open(None), Ok(None)));
-        std::fs::remove_dir_all(&folder).expect("it was made here");
     }
 
     #[test]

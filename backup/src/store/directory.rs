@@ -176,7 +176,8 @@ mod tests {
     fn every_read_of_a_file_comes_from_the_drive() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tmp/backup");
         fs::create_dir_all(&root).unwrap();
-        let path = root.join(format!("uncached-{}", std::process::id()));
+        let folder = tempfile::tempdir_in(root).unwrap();
+        let path = folder.path().join("file");
         let contents = Vec::from_iter((0..=u8::MAX).cycle().take(100_001));
         write(&path, &path.with_extension("new"), &contents, None).unwrap();
         let before = bytes_from_drives();
@@ -189,13 +190,12 @@ mod tests {
             assert!(!is_on_drive || bytes_from_drives() >= before + contents.len());
         }
         assert_eq!(read(&path, 10).unwrap(), contents[..10]);
-        fs::remove_file(&path).unwrap();
     }
 
     #[test]
     fn what_root_writes_belongs_to_the_owner_of_the_repository() {
-        let root = std::env::temp_dir().join(format!("hedgerow-owner-{}", std::process::id()));
-        fs::create_dir(&root).unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let root = temporary.path().to_owned();
         // Any other user keeps the directory, and owns the new files anyway.
         lchown(&root, Some(4321), None).ok();
         let (folder, file) = (root.join("chunks/ab"), root.join("chunks/ab/file"));
@@ -203,7 +203,6 @@ mod tests {
         write(&file, &folder.join("temporary"), b"data", owner(&root)).unwrap();
         let paths = [&root, &root.join("chunks"), &folder, &file];
         let owners = paths.map(|path| path.metadata().unwrap().uid());
-        fs::remove_dir_all(&root).unwrap();
         assert_eq!(owners, [owners[0]; 4]);
     }
 }

@@ -164,7 +164,8 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the token is a real file")]
     fn a_bearer_token_is_read_as_saved_and_never_quoted() {
-        let path = std::env::temp_dir().join(format!("hedgerow-jwks-token-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let path = temporary.path().join("token");
         let with_token = |path: &str| {
             let keys = format!("jwks_url = 'https://b/keys'\njwks_token_file = '{path}'");
             parse(&format!("{S3}url = 'b'\naudience = 'x'\n{keys}"))
@@ -183,7 +184,6 @@ mod tests {
             );
             assert!(!error.contains("s3cret"), "{error}");
         }
-        std::fs::remove_file(&path).unwrap();
     }
 
     #[test]

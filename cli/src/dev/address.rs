@@ -137,9 +137,8 @@ mod tests {
 
     #[test]
     fn a_taken_port_is_avoided_and_a_working_one_is_kept() {
-        let name = format!("hedgerow-dev-nbd-{}", std::process::id());
-        let directory = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&directory).unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = temporary.path().to_owned();
         let other = TcpListener::bind(ANY_FREE_PORT).unwrap();
         let usual = other.local_addr().unwrap().to_string();
         let port = other.local_addr().unwrap().port();
@@ -167,7 +166,6 @@ mod tests {
         drop(first);
         let again = Address::choose(Service { port: 1, ..NBD }, &directory, None, &[]).unwrap();
         assert_eq!(again.listen, usual);
-        std::fs::remove_dir_all(&directory).unwrap();
     }
 
     #[test]

@@ -234,10 +234,10 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the secret is in a real file")]
     fn a_second_nvme_secret_in_a_file_is_refused() {
-        let path = std::env::temp_dir().join(format!("hedgerow-dhhc-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let path = temporary.path().join("secret");
         std::fs::write(&path, "DHHC-1:00:a:\nDHHC-1:00:b:\n").unwrap();
         let read = read_nvme_secret("NVMe secret", &path).map(drop);
-        std::fs::remove_file(&path).unwrap();
         assert!(read.unwrap_err().to_string().contains("several secrets"));
     }
 
@@ -255,7 +255,8 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the secret is in a real file")]
     fn a_byte_order_mark_is_no_part_of_a_secret() {
-        let path = std::env::temp_dir().join(format!("hedgerow-chap-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let path = temporary.path().join("secret");
         let marked = "\u{feff}a long secr\u{e9}t\r\n  \r\n";
         for bytes in [
             marked.into(),
@@ -271,7 +272,6 @@ mod tests {
                 assert_eq!(secret, "a long secr\u{e9}t", "{bytes:?}");
             }
         }
-        std::fs::remove_file(&path).unwrap();
     }
 
     #[test]

@@ -11,7 +11,7 @@ mod ova;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read, Seek as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -40,8 +40,6 @@ const LONE_DESCRIPTOR: &str = "it is a VMDK descriptor, whose data is in other f
 
 /// Decodes one image. It blocks.
 pub(super) struct Decoder {
-    /// Makes the names of its files unique.
-    nonce: u64,
     limits: ImageLimits,
     progress: Mutex<String>,
 }
@@ -72,6 +70,10 @@ fn cannot_write() -> String {
     format!("cannot write a temporary file in {shown}; TMPDIR names another place")
 }
 
+fn temporary() -> anyhow::Result<File> {
+    tempfile::tempfile_in(directory()).with_context(cannot_write)
+}
+
 /// How a child process opens a file of ours.
 fn path_of(file: &File) -> String {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
@@ -93,13 +95,9 @@ fn qemu_img(arguments: &[&str], driver: &str, file: &File) -> Command {
 }
 
 impl Decoder {
-    pub(super) fn new(nonce: u64, limits: ImageLimits) -> Self {
+    pub(super) fn new(limits: ImageLimits) -> Self {
         let progress = Mutex::new("reading the image".into());
-        Self {
-            nonce,
-            limits,
-            progress,
-        }
+        Self { limits, progress }
     }
 
     /// One line for people.
@@ -125,7 +123,7 @@ impl Decoder {
             }
             Input::Url(url) => (self.download(url)?, None),
             Input::Pipe(pipe) => {
-                let file = self.temporary()?;
+                let file = temporary()?;
                 let line = |done_bytes| progress_line("reading the pipe", done_bytes, None);
                 self.append(pipe, &file, line)?;
                 (file, None)
@@ -174,15 +172,6 @@ impl Decoder {
         Ok((file, formats))
     }
 
-    fn temporary(&self) -> anyhow::Result<File> {
-        let path = directory().join(format!("hedgerow-import-{:016x}", self.nonce));
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(true);
-        let file = crate::secret_file::open(&mut options, &path).with_context(cannot_write)?;
-        std::fs::remove_file(path).with_context(cannot_write)?;
-        Ok(file)
-    }
-
     /// Runs `command` to its end, and gives its output to `read`.
     fn run(
         &self,
@@ -190,7 +179,7 @@ impl Decoder {
         read: impl FnOnce(ChildStdout) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let program = command.get_program().to_string_lossy().into_owned();
-        let mut errors = self.temporary()?;
+        let mut errors = temporary()?;
         command.stdout(Stdio::piped()).stderr(errors.try_clone()?);
         let mut child: Child = (command.spawn())
             .with_context(|| format!("it needs the program {program}, which cannot be run"))?;
@@ -214,7 +203,7 @@ impl Decoder {
             return Ok(file);
         };
         formats.push(program);
-        let (raw, size) = (self.temporary()?, file.metadata()?.len());
+        let (raw, size) = (temporary()?, file.metadata()?.len());
         let line = |_| {
             // The program shares the file's position.
             let percent = (&file).stream_position().unwrap_or(0) / size.div_ceil(100).max(1);
@@ -300,7 +289,7 @@ impl Decoder {
     }
 
     fn convert(&self, file: &File, driver: &str) -> anyhow::Result<File> {
-        let raw = self.temporary()?;
+        let raw = temporary()?;
         let mut command = qemu_img(&["convert", "-p", "-O", "raw"], driver, file);
         self.run(command.arg(path_of(&raw)), |output| {
             // Each report is like "    (12.34/100%)\r".

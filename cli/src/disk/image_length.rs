@@ -117,12 +117,12 @@ mod tests {
         for (at, word) in [(16, 9), (32, 1), (40, 512), (512, 1024), (1024, compressed)] {
             image[at..at + 8].copy_from_slice(&u64::to_be_bytes(word));
         }
-        let path = std::env::temp_dir().join(format!("hedgerow-qcow2-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let path = temporary.path().join("image");
         let verdicts = [2100, 2048, 1500, 515].map(|length| {
             std::fs::write(&path, &image[..length]).unwrap();
             check_qcow2(&File::open(&path).unwrap()).is_ok()
         });
-        std::fs::remove_file(&path).unwrap();
         assert_eq!(verdicts, [true, false, false, false]);
     }
 }

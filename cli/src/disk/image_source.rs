@@ -104,22 +104,15 @@ impl ImageSource {
 }
 
 #[cfg(test)]
-#[expect(clippy::disallowed_methods, reason = "it reads real files")]
 mod tests {
     use super::*;
 
-    fn scratch(name: &str) -> std::path::PathBuf {
-        std::env::temp_dir().join(format!("hedgerow-{name}-{}", std::process::id()))
-    }
-
     #[test]
     fn holes_are_skipped_and_the_last_block_is_filled_with_zeros() {
-        let (path, far) = (scratch("sparse"), 1 << 36);
-        let file = File::create(&path).unwrap();
+        let (file, far) = (tempfile::tempfile().unwrap(), 1 << 36);
         file.write_all_at(b"first", 70_000).unwrap();
         file.write_all_at(b"last", far).unwrap();
-        let source = ImageSource::new(File::open(&path).unwrap()).unwrap();
-        std::fs::remove_file(&path).unwrap();
+        let source = ImageSource::new(file).unwrap();
         let next = |offset| source.next_extent(offset, far + 4096).unwrap();
         let first = next(0).unwrap();
         let at = usize::try_from(70_000 - first.offset).unwrap();
@@ -134,9 +127,7 @@ mod tests {
 
     #[test]
     fn an_empty_file_is_refused() {
-        let path = scratch("image");
-        let opened = ImageSource::new(File::create(&path).unwrap());
-        std::fs::remove_file(&path).unwrap();
+        let opened = ImageSource::new(tempfile::tempfile().unwrap());
         assert_eq!(opened.err().unwrap().to_string(), "it is empty");
     }
 }

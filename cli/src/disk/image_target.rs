@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use hedgerow_admin::Extent;
+use tempfile::TempPath;
 
 /// Holes are written to a device or a pipe in pieces of this size.
 const ZERO_BYTES: usize = 1 << 20;
@@ -32,16 +33,9 @@ enum Kind {
 
 /// A temporary file, which is removed when this is dropped, and the name that it is to have.
 struct Rename {
-    temporary: PathBuf,
+    temporary: TempPath,
     path: PathBuf,
     may_replace: bool,
-}
-
-impl Drop for Rename {
-    fn drop(&mut self) {
-        // After a rename it is gone already.
-        fs::remove_file(&self.temporary).ok();
-    }
 }
 
 impl Rename {
@@ -98,11 +92,16 @@ impl ImageTarget {
         ensure!(!names_directory, "there is no such directory");
         // A symbolic link stays, and its target is replaced.
         let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
-        let name = format!("hedgerow-export-{}.partial", std::process::id());
-        let temporary = path.with_file_name(name);
-        let file =
-            crate::secret_file::open(File::options().write(true).create_new(true), &temporary)
-                .with_context(|| format!("creating {}", temporary.display()))?;
+        let folder = path.parent().context("there is no such directory")?;
+        let create = |new: &Path| {
+            crate::secret_file::open(File::options().write(true).create_new(true), new)
+        };
+        let (file, temporary) = tempfile::Builder::new()
+            .prefix("hedgerow-export-")
+            .suffix(".partial")
+            .make_in(folder, create)
+            .with_context(|| format!("creating a temporary file in {}", folder.display()))?
+            .into_parts();
         let rename = Rename {
             temporary,
             path,
@@ -122,7 +121,7 @@ impl ImageTarget {
     /// The file to remove if the export is abandoned during a write.
     pub(super) fn temporary(&self) -> Option<PathBuf> {
         match &self.kind {
-            Kind::File(rename) => Some(rename.temporary.clone()),
+            Kind::File(rename) => Some(rename.temporary.to_path_buf()),
             Kind::BlockDevice | Kind::Stream => None,
         }
     }
@@ -194,8 +193,8 @@ mod tests {
 
     #[test]
     fn a_file_appears_complete_or_not_at_all_and_replaces_none_unasked() {
-        let folder = std::env::temp_dir().join(format!("hedgerow-target-{}", std::process::id()));
-        fs::create_dir(&folder).unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().to_owned();
         let (path, files) = (folder.join("image"), || {
             fs::read_dir(&folder).unwrap().count()
         });
@@ -220,6 +219,5 @@ mod tests {
         written(true).finish().unwrap();
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!((fs::read(&path).unwrap(), files()), (vec![0, 0, 7, 0], 1));
-        fs::remove_dir_all(&folder).unwrap();
     }
 }

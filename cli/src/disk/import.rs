@@ -153,7 +153,7 @@ async fn open(
     is_raw: bool,
     limits: ImageLimits,
 ) -> anyhow::Result<Arc<ImageSource>> {
-    let decoder = Arc::new(Decoder::new(session.env.random("import").bits(), limits));
+    let decoder = Arc::new(Decoder::new(limits));
     let (own, path) = (Arc::clone(&decoder), path.to_owned());
     let decoding = session
         .env

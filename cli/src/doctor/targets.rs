@@ -106,9 +106,9 @@ mod tests {
 
     #[test]
     fn a_directory_or_its_parent_must_exist() {
-        let existing = std::env::temp_dir();
-        let new = existing.join("hedgerow-no-such-target");
-        check_directory(&existing).unwrap();
+        let existing = tempfile::tempdir().unwrap();
+        let new = existing.path().join("new");
+        check_directory(existing.path()).unwrap();
         check_directory(&new).unwrap();
         assert!(check_directory(&new.join("backups")).is_err());
         assert!(check_directory(Path::new("/dev/null/backups")).is_err());

@@ -9,18 +9,19 @@ use hedgerow_jepsen::history::Value;
 use hedgerow_jepsen::report::serve::Server;
 use hedgerow_jepsen::run::etcd::{EtcdClient, EtcdClients};
 use hedgerow_jepsen::run::{Client as _, Completion, Operation};
+use tempfile::TempDir;
 
-use super::tests::{env, folder};
+use super::tests::env;
 
 /// Larger than one chunk of the server and than any socket buffer's default.
 const LOG_BYTES: usize = 5 << 19;
 
 /// A server whose store holds `t/1/node.log`. A file `secret` lies beside the store.
 struct Served {
-    name: &'static str,
     env: Env,
     address: String,
     _task: AbortOnDrop,
+    _folder: TempDir,
 }
 
 fn log() -> String {
@@ -28,18 +29,19 @@ fn log() -> String {
 }
 
 impl Served {
-    async fn start(name: &'static str) -> Self {
-        let (env, store) = (env(name), folder(name).join("store"));
+    async fn start(name: &str) -> Self {
+        let (env, folder) = env(name);
+        let store = folder.path().join("store");
         std::fs::create_dir_all(store.join("t/1")).unwrap();
         std::fs::write(store.join("t/1/node.log"), log()).unwrap();
-        std::fs::write(folder(name).join("secret"), "hidden").unwrap();
+        std::fs::write(folder.path().join("secret"), "hidden").unwrap();
         let server = Server::listen(env.clone(), "127.0.0.1:0", &store);
         let server = server.await.unwrap();
         Self {
-            name,
             address: server.address(),
             _task: env.spawn("serve", server.run()).abort_on_drop(),
             env,
+            _folder: folder,
         }
     }
 
@@ -64,12 +66,6 @@ impl Served {
     async fn request(&self, line: &str) -> String {
         let request = format!("{line} HTTP/1.1\r\nHost: localhost:1\r\n\r\n");
         self.raw(request).await
-    }
-}
-
-impl Drop for Served {
-    fn drop(&mut self) {
-        drop(std::fs::remove_dir_all(folder(self.name)));
     }
 }
 
@@ -158,7 +154,7 @@ async fn read_request(stream: &mut Stream) -> bool {
 /// Performs each function on a mock that accepts one connection, and sends the paired responses on
 /// it.
 async fn against_mock(name: &str, exchanges: &[(&'static str, &str)]) -> Vec<Completion> {
-    let env = env(name);
+    let (env, _folder) = env(name);
     let listener = env.network().listen("127.0.0.1:0", StreamKind::Client);
     let mut listener = listener.await.unwrap();
     let clients = EtcdClients {
@@ -186,7 +182,6 @@ async fn against_mock(name: &str, exchanges: &[(&'static str, &str)]) -> Vec<Com
         };
         completions.push(client.perform(&operation).await);
     }
-    std::fs::remove_dir_all(folder(name)).unwrap();
     completions
 }
 

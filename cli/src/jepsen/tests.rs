@@ -1,7 +1,6 @@
 //! The runner on targets in memory; the fault proxy and the server of runs on real connections.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,6 +15,7 @@ use hedgerow_jepsen::run::{
     Client, ClientPlan, Completion, Fault, Incident, LEAST_CUT_MS, Link, LinkRules, Operation,
     Results, Struck, Target, TargetError, TestPlan, VerdictName, kinds_named, run,
 };
+use tempfile::TempDir;
 
 use crate::production::{Logging, Performance, production_env};
 
@@ -135,16 +135,14 @@ impl Target for Memory {
     }
 }
 
-pub(super) fn folder(name: &str) -> PathBuf {
-    let name = format!("hedgerow-jepsen-{name}-{}", std::process::id());
-    std::env::temp_dir().join(name)
-}
-
-pub(super) fn env(name: &str) -> Env {
+/// A production environment, and the folder that is its disk.
+pub(super) fn env(name: &str) -> (Env, TempDir) {
+    let folder = tempfile::tempdir().unwrap();
     let logging = Logging {
         level: Level::Error,
     };
-    production_env(name, &folder(name), logging, Performance::for_command()).unwrap()
+    let env = production_env(name, folder.path(), logging, Performance::for_command());
+    (env.unwrap(), folder)
 }
 
 async fn tested(name: &str, manner: Manner) -> Results {
@@ -170,12 +168,11 @@ async fn tested(name: &str, manner: Manner) -> Results {
         registers: Registers::default(),
         writes: Arc::default(),
     });
-    let env = env(name);
+    let (env, folder) = env(name);
     let results = run(&env, &plan, target).await.unwrap();
     for file in ["plan.json", "history.bin", "faults.json", "results.json"] {
-        assert!(folder(name).join(file).exists(), "{file}");
+        assert!(folder.path().join(file).exists(), "{file}");
     }
-    std::fs::remove_dir_all(folder(name)).unwrap();
     let live = live_at_healing.load(Ordering::Relaxed);
     assert_eq!(
         live, 0,
@@ -262,7 +259,7 @@ async fn arrives(env: &Env, stream: &mut Stream) -> Option<Bytes> {
 
 #[tokio::test]
 async fn a_cut_link_holds_what_is_sent_over_it_and_nothing_else() {
-    let (env, links) = (env("cut"), Links::default());
+    let ((env, _folder), links) = (env("cut"), Links::default());
     let (_proxy, mut caller, mut called) = proxied(&env, &links).await;
     links.set(&[FORTH], LinkRules::cut());
     caller.writer.write(vec!["there".into()]).await.unwrap();
@@ -283,7 +280,7 @@ async fn a_cut_link_holds_what_is_sent_over_it_and_nothing_else() {
 
 #[tokio::test]
 async fn damage_turns_one_bit_and_a_reset_ends_both_sides() {
-    let (env, links) = (env("damage"), Links::default());
+    let ((env, _folder), links) = (env("damage"), Links::default());
     let (_proxy, mut caller, mut called) = proxied(&env, &links).await;
     let always = LinkRules {
         corrupt_ppm: 1_000_000,
@@ -311,7 +308,7 @@ async fn damage_turns_one_bit_and_a_reset_ends_both_sides() {
 
 #[tokio::test]
 async fn a_doubled_connection_says_everything_twice() {
-    let (env, links) = (env("double"), Links::default());
+    let ((env, _folder), links) = (env("double"), Links::default());
     let always = LinkRules {
         duplicate_ppm: 1_000_000,
         ..LinkRules::default()
@@ -351,9 +348,8 @@ async fn asked(env: &Env, address: &str) -> Stream {
 
 #[tokio::test]
 async fn peers_that_keep_answered_connections_open_shut_nobody_out() {
-    let env = env("serve");
-    let store = folder("serve");
-    let server = Server::listen(env.clone(), "127.0.0.1:0", &store);
+    let (env, store) = env("serve");
+    let server = Server::listen(env.clone(), "127.0.0.1:0", store.path());
     let server = server.await.unwrap();
     let address = server.address();
     drop(env.spawn("serve", server.run()));
@@ -369,5 +365,4 @@ async fn peers_that_keep_answered_connections_open_shut_nobody_out() {
     let answer = env.timeout(Duration::from_secs(8), one_more.reader.read(100));
     let answer = answer.await.expect("a place is free soon").unwrap();
     assert!(answer.starts_with(b"HTTP/1.1 200 OK"), "{answer:?}");
-    std::fs::remove_dir_all(store).unwrap();
 }

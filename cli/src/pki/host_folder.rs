@@ -212,10 +212,6 @@ mod tests {
 
     const NOW: WallTime = WallTime(1 << 40);
 
-    fn scratch(name: &str) -> PathBuf {
-        std::env::temp_dir().join(format!("hedgerow-{name}-{}", std::process::id()))
-    }
-
     /// Takes the first `count` steps of a renewal. Returns whether those were all.
     fn renew(path: &Path, authority: &Authority, count: usize) -> bool {
         let (key, host) = (
@@ -245,7 +241,11 @@ mod tests {
 
     #[test]
     fn a_renewal_that_is_interrupted_anywhere_leaves_a_key_with_its_certificate() {
-        let (path, authority) = (&scratch("interrupted"), Authority::generate(NOW).unwrap());
+        let temporary = tempfile::tempdir().unwrap();
+        let (path, authority) = (
+            &temporary.path().join("host"),
+            Authority::generate(NOW).unwrap(),
+        );
         renew(path, &authority, usize::MAX);
         set_permissions(path.join(KEY), Permissions::from_mode(0o640)).unwrap();
         for (first, second) in (0..=5).flat_map(|first| (0..=5).map(move |it| (first, it))) {
@@ -260,13 +260,13 @@ mod tests {
             assert!(own.is_file() && own.mode() & 0o777 == MODE_PUBLIC);
             assert_eq!(path.read_dir().unwrap().count(), 4);
         }
-        std::fs::remove_dir_all(path).unwrap();
     }
 
     #[test]
     fn a_new_authority_replaces_the_former_one_and_keeps_the_operators() {
         let [former, own, new] = [(); 3].map(|()| Authority::generate(NOW).unwrap());
-        let folder = scratch("authorities");
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().join("host");
         let trusted = folder.join(AUTHORITY);
         replace_file(&trusted, &own.certificate().to_pem(), MODE_PUBLIC).unwrap();
         for authority in [&former, &new] {
@@ -274,6 +274,5 @@ mod tests {
             let wanted = [&own, authority].map(|it| it.certificate().clone());
             assert_eq!(certificates(&trusted), wanted);
         }
-        std::fs::remove_dir_all(folder).unwrap();
     }
 }

@@ -447,10 +447,10 @@ mod tests {
 
     #[test]
     fn every_account_can_read_a_new_configuration() {
-        let path = std::env::temp_dir().join(format!("hedgerow-config-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let path = temporary.path().join("node.toml");
         create_config(&path, "name = 'n1'").unwrap();
         let mode = path.metadata().unwrap().mode() & 0o777;
-        std::fs::remove_file(&path).unwrap();
         assert_eq!(mode, 0o644);
     }
 }

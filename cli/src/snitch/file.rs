@@ -227,12 +227,15 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "a test of reading files")]
     fn only_a_regular_file_within_the_limit_is_read() {
-        let directory = std::env::temp_dir();
-        let path = directory.join(format!("hedgerow-snitch-{}", std::process::id()));
-        assert!(read(&directory).unwrap_err().contains("not a regular file"));
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("topology");
+        assert!(
+            read(directory.path())
+                .unwrap_err()
+                .contains("not a regular file")
+        );
         std::fs::write(&path, vec![b'\n'; (1 << 20) + 1]).unwrap();
         let large = read(&path);
-        std::fs::remove_file(&path).unwrap();
         assert_eq!(large, Err("is larger than 1 MiB".into()));
         assert!(read(&path).unwrap_err().contains("cannot be read"));
     }

@@ -541,7 +541,8 @@ mod tests {
 
     #[test]
     fn what_is_not_synced_is_read_back_and_lost_with_the_process() {
-        let root = std::env::temp_dir().join(format!("hedgerow-forgetful-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let root = temporary.path().join("disk");
         let (disk, file) = open(&root);
         file.write(0, &[1; 10_000]).unwrap();
         file.sync_now().unwrap();
@@ -562,7 +563,6 @@ mod tests {
         file.read(CACHED, 0, &mut seen).unwrap();
         assert!(seen[..10_000].iter().all(|byte| *byte == 1));
         assert!(seen[10_000..].iter().all(|byte| *byte == 0));
-        std::fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]
@@ -571,7 +571,8 @@ mod tests {
         reason = "two threads of one process are what is tested"
     )]
     fn a_slow_sync_makes_durable_what_was_written_before_it_began_and_no_more() {
-        let root = std::env::temp_dir().join(format!("hedgerow-slow-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let root = temporary.path().join("disk");
         let real = Arc::new(OsDisk::open(&root).unwrap());
         let disk = Arc::new(TestDisk::new(real, forgetful(300)));
         let file = SharedDisk::test_file(&disk, "a", OpenMode::Create).unwrap();
@@ -592,12 +593,12 @@ mod tests {
         assert_eq!(disk.unsynced(), (0, 0));
         file.real.read_at(0, &mut seen).unwrap();
         assert!(seen.iter().all(|byte| *byte == 2));
-        std::fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]
     fn a_full_disk_refuses_and_counts() {
-        let root = std::env::temp_dir().join(format!("hedgerow-full-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let root = temporary.path().join("disk");
         let (disk, file) = open(&root);
         file.write(0, &[1; 10]).unwrap();
         disk.set_full(true);
@@ -608,6 +609,5 @@ mod tests {
         file.resize_now(5).unwrap();
         disk.set_full(false);
         file.write(0, &[2; 1]).unwrap();
-        std::fs::remove_dir_all(&root).unwrap();
     }
 }

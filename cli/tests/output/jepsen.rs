@@ -7,29 +7,28 @@
 )]
 
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use hedgerow_env::Random;
 use hedgerow_jepsen::run::workload::{BlockPlan, WorkloadPlan};
 use hedgerow_jepsen::run::{ClientPlan, TestPlan};
+use tempfile::TempDir;
 
 /// A folder of this test, removed when dropped.
-struct Folder(PathBuf);
+struct Folder(TempDir);
 
 impl Folder {
-    fn new(name: &str) -> Self {
-        let folder = std::env::temp_dir().join(format!("{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        Self(folder)
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
     }
 
     fn path(&self, name: &str) -> String {
-        self.0.join(name).to_str().unwrap().to_owned()
+        self.0.path().join(name).to_str().unwrap().to_owned()
     }
 
     fn write(&self, name: &str, text: &str) -> String {
-        std::fs::write(self.0.join(name), text).unwrap();
+        std::fs::write(self.0.path().join(name), text).unwrap();
         self.path(name)
     }
 
@@ -40,12 +39,6 @@ impl Folder {
         let mode = std::fs::Permissions::from_mode(0o755);
         std::fs::set_permissions(&path, mode).unwrap();
         path
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        drop(std::fs::remove_dir_all(&self.0));
     }
 }
 
@@ -63,7 +56,7 @@ fn told_in(folder: &Path, arguments: &[&str]) -> (Option<i32>, String, String) {
 }
 
 fn told(arguments: &[&str]) -> (Option<i32>, String, String) {
-    told_in(&std::env::temp_dir(), arguments)
+    told_in(Folder::new().0.path(), arguments)
 }
 
 /// Runs `hedgerow jepsen`, which has to refuse and to say `said`.
@@ -77,7 +70,7 @@ const LOG: &str = "0\t:invoke\t:write\t-1\n0\t:ok\t:write\t-1\n";
 
 #[test]
 fn unusable_input_is_json_on_standard_output_for_whoever_asked_for_json() {
-    let folder = Folder::new("hedgerow-jepsen-json");
+    let folder = Folder::new();
     let bad = folder.write("bad.log", "0\t:ok\t:write\t1\n");
     for file in [bad.as_str(), "/nowhere/a.log"] {
         let (code, out, error) = told(&["check", "--model", "register", "--json", file]);
@@ -91,7 +84,7 @@ fn unusable_input_is_json_on_standard_output_for_whoever_asked_for_json() {
 
 #[test]
 fn an_initial_value_may_be_negative() {
-    let folder = Folder::new("hedgerow-jepsen-initial");
+    let folder = Folder::new();
     let log = folder.write("a.log", LOG);
     let (code, out, error) = told(&["check", "--model", "register", "--initial", "-1", &log]);
     assert_eq!(code, Some(0), "{out}{error}");
@@ -99,7 +92,7 @@ fn an_initial_value_may_be_negative() {
 
 #[test]
 fn a_pipe_in_a_runs_folder_is_named_and_not_waited_for() {
-    let folder = Folder::new("hedgerow-jepsen-pipe");
+    let folder = Folder::new();
     let pipe = folder.path("history.bin");
     let made = Command::new("mkfifo").arg(&pipe).status().unwrap();
     assert!(made.success());
@@ -121,7 +114,7 @@ fn a_history_may_come_through_a_pipe() {
 
 #[test]
 fn a_history_is_written_to_a_reader_that_left_early_without_a_word() {
-    let folder = Folder::new("hedgerow-jepsen-convert");
+    let folder = Folder::new();
     let log = folder.write("a.log", LOG);
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
@@ -135,7 +128,7 @@ fn a_history_is_written_to_a_reader_that_left_early_without_a_word() {
 
 #[test]
 fn options_that_contradict_or_mean_nothing_are_refused() {
-    let folder = Folder::new("hedgerow-jepsen-options");
+    let folder = Folder::new();
     let store = folder.path("store");
     for option in [
         ["--nodes", "3"],
@@ -170,7 +163,7 @@ fn options_that_contradict_or_mean_nothing_are_refused() {
 
 #[test]
 fn folders_and_addresses_that_cannot_be_have_a_remedy() {
-    let folder = Folder::new("hedgerow-jepsen-remedy");
+    let folder = Folder::new();
     let empty = folder.path("");
     refused(&["run", "--replay", &empty], "the folder of a run");
     refused(&["page", &empty], "the folder of a run");
@@ -194,7 +187,7 @@ fn folders_and_addresses_that_cannot_be_have_a_remedy() {
         "--store",
         &store,
     ];
-    let (code, _, error) = told_in(&folder.0, &arguments);
+    let (code, _, error) = told_in(folder.0.path(), &arguments);
     assert_eq!(code, Some(2));
     assert!(error.contains("left no results"), "{error}");
 }
@@ -218,7 +211,7 @@ fn plan(argument: &str) -> serde_json::Value {
 
 #[test]
 fn a_plan_that_cannot_be_is_refused_before_anything_starts() {
-    let folder = Folder::new("hedgerow-jepsen-plan");
+    let folder = Folder::new();
     let store = folder.path("store");
     let written = folder.write("plan.json", &plan("[0 1000000000 1]").to_string());
     let arguments = ["run", "--plan", &written, "--store", &store];
@@ -228,7 +221,7 @@ fn a_plan_that_cannot_be_is_refused_before_anything_starts() {
 
 #[test]
 fn runs_that_begin_within_one_second_have_folders_of_their_own() {
-    let folder = Folder::new("hedgerow-jepsen-second");
+    let folder = Folder::new();
     // Leaves what a test of hedgerow-sim leaves, at once.
     let results = r#"{"schema_version":1,"test":"t","target":"sim","workload":"block","nemesis":"",
         "seed":7,"verdict":"unknown","reason":"no test","operations":{"ok":0,"fail":0,"info":0},

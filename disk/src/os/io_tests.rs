@@ -56,7 +56,7 @@ async fn check_round_trip(disk: &OsDisk, pool: &str) {
 
 fn a_direct_file_takes_any_buffers_and_any_read(io_uring: bool) {
     for direct_io in [true, false] {
-        let root = root(&format!("direct-{io_uring}"));
+        let (_folder, root) = root();
         let options = OsOptions {
             io_uring,
             direct_io,
@@ -83,13 +83,12 @@ fn a_direct_file_takes_any_buffers_and_any_read(io_uring: bool) {
             }
             assert!(file.read_at(u64::MAX, 1).await.is_err());
         });
-        std::fs::remove_dir_all(&root).unwrap();
     }
 }
 
 #[test]
 fn a_direct_file_stays_direct_and_each_pool_has_its_ring() {
-    let root = root("rings");
+    let (_folder, root) = root();
     let disk = open_with(&root, true);
     block_on(async {
         let file = disk.opener("a/b", OpenMode::Create, Caching::Direct)(&root.join("a/b"));
@@ -105,11 +104,10 @@ fn a_direct_file_stays_direct_and_each_pool_has_its_ring() {
         assert_eq!(disk.devices.ring_requests().len(), rings);
         assert!(disk.devices.ring_requests().iter().all(|count| *count > 0));
     });
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 fn a_read_gets_what_the_page_cache_lacks(io_uring: bool) {
-    let root = root(&format!("uncached-{io_uring}"));
+    let (_folder, root) = root();
     let disk = open_with(&root, io_uring);
     block_on(async {
         let data = pattern(3, 3 << 20);
@@ -124,11 +122,10 @@ fn a_read_gets_what_the_page_cache_lacks(io_uring: bool) {
         assert!(cached.read_at(9, 1 << 20).await.unwrap() == data.slice(9..9 + (1 << 20)));
         assert!(cached.read_at(0, 4 << 20).await.unwrap() == data);
     });
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 fn more_calls_than_a_ring_holds_all_complete(io_uring: bool) {
-    let root = root(&format!("many-{io_uring}"));
+    let (_folder, root) = root();
     let disk = open_with(&root, io_uring);
     block_on(async {
         let mut files = Vec::new();
@@ -146,11 +143,10 @@ fn more_calls_than_a_ring_holds_all_complete(io_uring: bool) {
         });
         tokio::task::coop::unconstrained(join_all(calls)).await;
     });
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 fn dropped_calls_keep_their_buffers_and_then_free_the_root(io_uring: bool) {
-    let root = root(&format!("dropped-{io_uring}"));
+    let (_folder, root) = root();
     let disk = open_with(&root, io_uring);
     block_on(async {
         let file = disk.open_direct("a/b", OpenMode::Create).await.unwrap();
@@ -171,11 +167,10 @@ fn dropped_calls_keep_their_buffers_and_then_free_the_root(io_uring: bool) {
             assert!(read.unwrap() == pattern(number, length), "write {number}");
         }
     });
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 fn errors_of_the_kernel_reach_the_caller(io_uring: bool) {
-    let root = root(&format!("errors-{io_uring}"));
+    let (_folder, root) = root();
     let disk = open_with(&root, io_uring);
     block_on(async {
         disk.open("a/b", OpenMode::Create).await.unwrap();
@@ -189,13 +184,12 @@ fn errors_of_the_kernel_reach_the_caller(io_uring: bool) {
         assert!(file.sync().await.is_err());
         assert!(write_durably(&*file, 0, vec![pattern(0, 9)]).await.is_err());
     });
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 /// A silent pipe stands for the device; only a ring reads a pipe at an offset.
 #[test]
 fn a_hung_device_holds_up_neither_the_runtime_nor_another_pool() {
-    let root = root("hung");
+    let (_folder, root) = root();
     let disk = open_with(&root, true);
     if *disk.backend() == Backend::IoUring {
         block_on(async {
@@ -212,13 +206,12 @@ fn a_hung_device_holds_up_neither_the_runtime_nor_another_pool() {
             }
         });
     }
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 /// The thread pool cannot write to a pipe at an offset, so its error shows where the write went.
 #[test]
 fn a_write_that_waits_in_a_ring_moves_to_the_thread_pool() {
-    let root = root("cancelled");
+    let (_folder, root) = root();
     let disk = open_with(&root, true);
     if *disk.backend() == Backend::IoUring {
         block_on(async {
@@ -231,7 +224,6 @@ fn a_write_that_waits_in_a_ring_moves_to_the_thread_pool() {
             assert_eq!(disk.devices.ring_requests(), [1]);
         });
     }
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 #[expect(unsafe_code, reason = "the standard library has no fcntl")]
@@ -290,20 +282,19 @@ fn a_seccomp_filter_leads_to_the_thread_pool() {
         libc::SYS_io_uring_register,
         libc::SYS_io_uring_enter,
     ] {
-        let root = root("seccomp");
+        let (_folder, root) = root();
         in_own_thread(|| {
             forbid(call);
             let disk = open_with(&root, true);
             assert!(matches!(disk.backend(), Backend::Fallback { .. }));
             block_on(check_round_trip(&disk, "a"));
         });
-        std::fs::remove_dir_all(&root).unwrap();
     }
 }
 
 #[test]
 fn a_ring_that_refuses_a_submission_loses_no_call() {
-    let root = root("refusing");
+    let (_folder, root) = root();
     in_own_thread(|| {
         let disk = open_with(&root, true);
         block_on(async {
@@ -316,5 +307,4 @@ fn a_ring_that_refuses_a_submission_loses_no_call() {
             check_round_trip(&disk, "b").await;
         });
     });
-    std::fs::remove_dir_all(&root).unwrap();
 }

@@ -17,8 +17,8 @@ fn content() -> Bytes {
 }
 
 /// Gives `story` a file with [`content`], which is cached and not synced.
-fn with_file(name: &str, direct_io: bool, story: impl AsyncFnOnce(&OsDisk, OsFile)) {
-    let root = root(&format!("{name}-{direct_io}"));
+fn with_file(direct_io: bool, story: impl AsyncFnOnce(&OsDisk, OsFile)) {
+    let (_folder, root) = root();
     let options = OsOptions {
         io_uring: true,
         direct_io,
@@ -31,7 +31,6 @@ fn with_file(name: &str, direct_io: bool, story: impl AsyncFnOnce(&OsDisk, OsFil
         File::write_at(&file, 0, vec![content()]).await.unwrap();
         story(&disk, file).await;
     });
-    std::fs::remove_dir_all(&root).unwrap();
 }
 
 /// How many pages of the file are in the page cache.
@@ -61,7 +60,7 @@ fn bytes_from_drives() -> Option<usize> {
 #[test]
 fn an_uncached_read_takes_any_range_of_a_file_that_is_unsynced_or_removed() {
     for direct_io in [true, false] {
-        with_file("ranges", direct_io, async |disk, file| {
+        with_file(direct_io, async |disk, file| {
             disk.rename("a/b", "a/c").await.unwrap();
             disk.remove("a/c").await.unwrap();
             let content = content();
@@ -83,7 +82,7 @@ fn an_uncached_read_takes_any_range_of_a_file_that_is_unsynced_or_removed() {
 #[test]
 fn an_uncached_read_reaches_the_drive_and_does_not_fill_the_page_cache() {
     for direct_io in [true, false] {
-        with_file("residence", direct_io, async |_, file| {
+        with_file(direct_io, async |_, file| {
             File::sync(&file).await.unwrap();
             file.evict(1, 1).await;
             let (before, mut buffer) = (bytes_from_drives(), vec![0; LENGTH]);

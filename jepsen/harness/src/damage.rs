@@ -103,7 +103,8 @@ mod tests {
         reason = "what is tested is what files hold"
     )]
     fn damage_changes_bytes_that_matter() {
-        let folder = std::env::temp_dir().join(format!("hedgerow-damage-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().to_owned();
         std::fs::create_dir_all(folder.join("pool")).unwrap();
         let mut bytes = vec![0_u8; 1 << 20];
         bytes[500_000..504_096].fill(7);
@@ -117,6 +118,5 @@ mod tests {
             assert!(told.starts_with("pool/journal: "), "{told}");
             assert_ne!(std::fs::read(&path).unwrap(), bytes, "{told}");
         }
-        std::fs::remove_dir_all(&folder).unwrap();
     }
 }

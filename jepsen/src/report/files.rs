@@ -23,7 +23,6 @@ use serde::de::DeserializeOwned;
 use std::fs;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use thiserror::Error;
 
 /// The page's name in its run's directory.
@@ -102,28 +101,15 @@ pub fn write_page(dir: &Path) -> Result<PathBuf, ReportError> {
 pub fn write(path: &Path, text: &str) -> Result<(), ReportError> {
     // Two who write the same page do not write into one another's, nor through a link that lies
     // there.
-    static WRITTEN: AtomicU64 = AtomicU64::new(0);
-    let number = WRITTEN.fetch_add(1, Ordering::Relaxed);
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(format!(".part-{}-{number}", std::process::id()));
-    let beside = PathBuf::from(beside);
-    let mut new = fs::File::options();
-    let mut part = new.write(true).create_new(true).open(&beside);
-    if let Err(why) = &part
-        && why.kind() == io::ErrorKind::AlreadyExists
-    {
-        // Left by a process that had this number before.
-        fs::remove_file(&beside).map_err(|why| failed(&beside, why))?;
-        part = new.open(&beside);
-    }
-    let mut part = part.map_err(|why| failed(&beside, why))?;
-    let written = part.write_all(text.as_bytes());
-    written
-        .and_then(|()| fs::rename(&beside, path))
-        .map_err(|why| {
-            drop(fs::remove_file(&beside));
-            failed(path, why)
-        })
+    let folder = path.parent().unwrap_or(path);
+    let part = tempfile::Builder::new().make_in(folder, |new| fs::File::create_new(new));
+    let written = part.and_then(|mut part| {
+        part.as_file_mut().write_all(text.as_bytes())?;
+        part.into_temp_path()
+            .persist(path)
+            .map_err(|refusal| refusal.error)
+    });
+    written.map_err(|why| failed(path, why))
 }
 
 /// Opens a regular file to be read.
@@ -455,33 +441,27 @@ mod tests {
     const LOG: &str = "2026-11-22T18:18:34.000Z info  node-1 raft: elected\n";
 
     /// A store with one run, and a link out of it; removed when dropped.
-    struct Store(PathBuf);
+    struct Store(tempfile::TempDir);
 
     impl Store {
-        fn new(name: &str) -> Self {
-            let root = std::env::temp_dir().join(format!("{name}-{}", std::process::id()));
-            let run = root.join("t/20261122T181833Z");
+        fn new() -> Self {
+            let root = tempfile::tempdir().unwrap();
+            let run = root.path().join("t/20261122T181833Z");
             fs::create_dir_all(run.join("logs")).unwrap();
             let history = "0\t:invoke\t:write\t[0 1 7]\n0\t:ok\t:write\t[0 1 7]\n";
             let history = History::parse(history.as_bytes()).unwrap();
             fs::write(run.join("history.bin"), history.to_binary()).unwrap();
             fs::write(run.join("results.json"), RESULTS).unwrap();
             fs::write(run.join("logs/node-1.log"), LOG).unwrap();
-            std::os::unix::fs::symlink("/", root.join("t/out")).unwrap();
+            std::os::unix::fs::symlink("/", root.path().join("t/out")).unwrap();
             Self(root)
-        }
-    }
-
-    impl Drop for Store {
-        fn drop(&mut self) {
-            drop(fs::remove_dir_all(&self.0));
         }
     }
 
     #[test]
     fn a_run_gets_its_page_and_what_is_missing_is_said_there() {
-        let store = Store::new("hedgerow-page");
-        let page = write_page(&store.0.join("t/20261122T181833Z")).unwrap();
+        let store = Store::new();
+        let page = write_page(&store.0.path().join("t/20261122T181833Z")).unwrap();
         let html = fs::read_to_string(page).unwrap();
         assert!(html.contains("\"verdict\":\"invalid\""));
         assert!(
@@ -493,14 +473,14 @@ mod tests {
 
     #[test]
     fn a_store_lists_its_runs_and_nothing_outside_it_is_found() {
-        let store = Store::new("hedgerow-store");
-        let runs = list(&store.0).unwrap();
+        let store = Store::new();
+        let runs = list(store.0.path()).unwrap();
         let names: Vec<&str> = runs.iter().map(|run| run.time.as_str()).collect();
         assert_eq!(names, ["20261122T181833Z"]);
         assert_eq!(runs[0].results.as_ref().unwrap().nemesis[1], "pause");
         let open = |path: &str| {
             let segments: Vec<String> = path.split('/').map(str::to_owned).collect();
-            find(&store.0, &segments)
+            find(store.0.path(), &segments)
         };
         assert!(matches!(
             open("t/20261122T181833Z/results.json"),
@@ -517,20 +497,20 @@ mod tests {
 
     #[test]
     fn nothing_outside_is_read_listed_or_written_through_a_link() {
-        let store = Store::new("hedgerow-links");
-        let elsewhere = Store::new("hedgerow-links-elsewhere");
-        let outside = elsewhere.0.join("t/20261122T181833Z");
+        let store = Store::new();
+        let elsewhere = Store::new();
+        let outside = elsewhere.0.path().join("t/20261122T181833Z");
         let secret = outside.join("logs/node-1.log");
         fs::write(&secret, "a secret").unwrap();
         let link = |to: &Path, name: &str| {
-            let name = store.0.join(name);
+            let name = store.0.path().join(name);
             drop(fs::remove_file(&name));
             std::os::unix::fs::symlink(to, name).unwrap();
         };
         link(&outside, "t/run-outside");
-        link(&elsewhere.0.join("t"), "test-outside");
-        refresh_page(&store.0, "t", "run-outside").unwrap_err();
-        refresh_page(&store.0, "test-outside", "20261122T181833Z").unwrap_err();
+        link(&elsewhere.0.path().join("t"), "test-outside");
+        refresh_page(store.0.path(), "t", "run-outside").unwrap_err();
+        refresh_page(store.0.path(), "test-outside", "20261122T181833Z").unwrap_err();
         assert!(!outside.join(PAGE_NAME).exists());
 
         let run = "t/20261122T181833Z";
@@ -540,43 +520,43 @@ mod tests {
             &format!("{run}/results.json"),
         );
         link(&outside.join("logs"), &format!("{run}/index.html.part"));
-        let runs = list(&store.0).unwrap();
+        let runs = list(store.0.path()).unwrap();
         let shown: Vec<_> = runs.iter().map(|run| (&run.test, &run.results)).collect();
         assert_eq!(shown, [(&"t".to_owned(), &None)]);
-        refresh_page(&store.0, "t", "20261122T181833Z").unwrap();
-        let html = fs::read_to_string(store.0.join(run).join(PAGE_NAME)).unwrap();
+        refresh_page(store.0.path(), "t", "20261122T181833Z").unwrap();
+        let html = fs::read_to_string(store.0.path().join(run).join(PAGE_NAME)).unwrap();
         assert!(!html.contains("a secret") && html.contains("logs/y.log: leads out of"));
         assert!(html.contains("results.json: leads out of"));
 
-        fs::remove_dir_all(store.0.join(run).join("logs")).unwrap();
+        fs::remove_dir_all(store.0.path().join(run).join("logs")).unwrap();
         link(&outside.join("logs"), &format!("{run}/logs"));
-        let problems = read_run(&store.0.join(run)).unwrap().problems;
+        let problems = read_run(&store.0.path().join(run)).unwrap().problems;
         assert!(problems.iter().any(|text| text.starts_with("logs: leads")));
         link(&outside.join("history.bin"), &format!("{run}/history.bin"));
-        write_page(&store.0.join(run)).unwrap_err();
-        assert!(!list(&store.0).unwrap()[0].has_history);
+        write_page(&store.0.path().join(run)).unwrap_err();
+        assert!(!list(store.0.path()).unwrap()[0].has_history);
     }
 
     #[test]
     fn runs_that_began_within_one_second_are_in_order() {
-        let store = Store::new("hedgerow-second");
+        let store = Store::new();
         let names = [
             "20261122T181833Z-2",
             "20261122T181833Z-10",
             "20261122T181834Z",
         ];
         for name in names {
-            fs::create_dir(store.0.join("t").join(name)).unwrap();
+            fs::create_dir(store.0.path().join("t").join(name)).unwrap();
         }
-        let runs = list(&store.0).unwrap();
+        let runs = list(store.0.path()).unwrap();
         let listed: Vec<&str> = runs.iter().map(|run| run.time.as_str()).collect();
         assert_eq!(listed, [names[2], names[1], names[0], "20261122T181833Z"]);
     }
 
     #[test]
     fn a_pipe_is_named_and_not_waited_for() {
-        let store = Store::new("hedgerow-pipe");
-        let run = store.0.join("t/20261122T181833Z");
+        let store = Store::new();
+        let run = store.0.path().join("t/20261122T181833Z");
         for name in ["history.bin", "results.json", "logs/node-1.log"] {
             fs::remove_file(run.join(name)).unwrap();
             let made = std::process::Command::new("mkfifo")
@@ -593,6 +573,12 @@ mod tests {
                 fs::write(run.join(name), History::default().to_binary()).unwrap();
             }
         }
-        assert!(find(&store.0, &["t".to_owned(), "20261122T181833Z".to_owned()]).is_some());
+        assert!(
+            find(
+                store.0.path(),
+                &["t".to_owned(), "20261122T181833Z".to_owned()]
+            )
+            .is_some()
+        );
     }
 }

@@ -168,7 +168,8 @@ mod tests {
 
     #[test]
     fn results_are_kept_while_the_sweep_goes_on_and_each_by_itself() {
-        let folder = std::env::temp_dir().join(format!("results-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().to_owned();
         let (json, junit) = (folder.join("a/seeds.json"), folder.join("b/seeds.xml"));
         let results = Results::open(Some(&json), Some(&junit), None).expect("both can be written");
         let outcomes = [Outcome {
@@ -197,7 +198,6 @@ mod tests {
             (&read()["ended_by"], &read()["virtual_s"]),
             (&json!("seeds"), &json!(30.0))
         );
-        std::fs::remove_dir_all(&folder).expect("it was made");
     }
 
     #[test]

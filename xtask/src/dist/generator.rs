@@ -25,8 +25,8 @@ mod tests {
 
     #[test]
     fn the_shutdown_unit_precedes_all_network_mounts_unless_the_node_needs_one() {
-        let name = format!("hedgerow-generator-{}", std::process::id());
-        let folder = std::env::temp_dir().join(name);
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().to_owned();
         stage(&folder).unwrap();
         let (all, none) = ("remote-fs-pre.target open-iscsi.service", "");
         for (fstab, wanted) in [
@@ -47,6 +47,5 @@ mod tests {
             let ending = format!("\nBefore={wanted}\n");
             assert!(order.unwrap().ends_with(&ending), "{fstab}");
         }
-        fs::remove_dir_all(folder).unwrap();
     }
 }

@@ -28,21 +28,22 @@ const RPM: &str = r#"rpm --root "$PWD/rpm" --install --nodeps --noscripts "$0"
     rpm --query --scripts "$0" | grep 'disable --now .*hedgerow.service'"#;
 
 /// An empty folder outside the checkout, which is removed when it is dropped.
-struct Outside(PathBuf);
+struct Outside(tempfile::TempDir);
 
 impl Outside {
     fn new() -> anyhow::Result<Self> {
-        let path = std::env::temp_dir().join(format!("hedgerow-install-{}", std::process::id()));
-        fs::create_dir(&path).with_context(|| path.display().to_string())?;
-        Ok(Self(path))
+        Ok(Self(tempfile::tempdir()?))
     }
 
     /// A line of shell, with the programs of `prefix` first in its `PATH`.
     fn shell(&self, prefix: &str, line: &str) -> Command {
-        let path = format!("{}/bin:/usr/bin:/bin", self.0.join(prefix).display());
+        let path = format!("{}/bin:/usr/bin:/bin", self.0.path().join(prefix).display());
         let mut command = Command::new("/bin/bash");
-        command.args(["-ec", line]).current_dir(&self.0).env_clear();
-        command.env("PATH", path).env("HOME", &self.0);
+        command
+            .args(["-ec", line])
+            .current_dir(self.0.path())
+            .env_clear();
+        command.env("PATH", path).env("HOME", self.0.path());
         command
     }
 
@@ -102,13 +103,6 @@ impl Outside {
         let is_whole = said.contains("hedgerow disk create") && said.contains("--placement");
         ensure!(is_whole && !said.contains("troff:"), "{said}");
         Ok(())
-    }
-}
-
-impl Drop for Outside {
-    fn drop(&mut self) {
-        // A folder that stays is in the system's temporary one.
-        drop(fs::remove_dir_all(&self.0));
     }
 }
 
@@ -242,13 +236,13 @@ pub(crate) fn from_git(options: &GitOptions) -> anyhow::Result<()> {
     let target = target.unwrap_or_else(|| repository::target().join("git-install"));
     let mut cargo = Command::new(repository::cargo().get_program());
     cargo
-        .current_dir(&outside.0)
+        .current_dir(outside.0.path())
         .env("RUSTFLAGS", "--cfg madsim");
     cargo.args(["install", "--locked", "--root", "cargo", "--git"]);
     cargo.arg(format!("file://{}", repository::root().display()));
     cargo.args(["--profile", &options.profile, "--target-dir"]);
     shown(cargo.arg(std::path::absolute(target)?).args(dist::PACKAGES))?;
     step("use what cargo installed", || {
-        outside.check_programs("cargo", &outside.0).map(drop)
+        outside.check_programs("cargo", outside.0.path()).map(drop)
     })
 }

@@ -308,10 +308,9 @@ fn read_request(stream: &mut TcpStream) -> anyhow::Result<Option<Request>> {
 mod tests {
     use super::*;
 
-    fn device(name: &str) -> (Power, std::path::PathBuf) {
-        let folder = std::env::temp_dir().join(format!("hedgerow-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        (Power::new(&folder, 1 << 20).unwrap(), folder)
+    fn device() -> (Power, tempfile::TempDir) {
+        let folder = tempfile::tempdir().unwrap();
+        (Power::new(folder.path(), 1 << 20).unwrap(), folder)
     }
 
     fn byte(power: &Power, offset: u64) -> u8 {
@@ -327,7 +326,7 @@ mod tests {
 
     #[test]
     fn a_cut_forgets_what_was_not_flushed_and_nothing_else() {
-        let (power, folder) = device("cut");
+        let (power, _folder) = device();
         power.shared.write(4096, &[1; 512], false).unwrap();
         power.shared.flush(None).unwrap();
         power.shared.write(4608, &[2; 512], false).unwrap();
@@ -337,12 +336,11 @@ mod tests {
         power.shared.flush(None).unwrap();
         power.restore().unwrap();
         assert_eq!([4096, 4608, 20_480].map(|at| byte(&power, at)), [1, 0, 3]);
-        std::fs::remove_dir_all(folder).unwrap();
     }
 
     #[test]
     fn a_flush_that_the_cut_overtakes_has_no_effect() {
-        let (power, folder) = device("overtaken");
+        let (power, _folder) = device();
         power.set_flush_delay(Duration::from_secs(2));
         power.shared.write(0, &[1; 512], false).unwrap();
         std::thread::scope(|scope| {
@@ -352,6 +350,5 @@ mod tests {
         });
         power.restore().unwrap();
         assert_eq!(byte(&power, 0), 0);
-        std::fs::remove_dir_all(folder).unwrap();
     }
 }

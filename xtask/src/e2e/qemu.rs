@@ -149,8 +149,8 @@ mod tests {
 
     #[test]
     fn the_first_difference_is_named() {
-        let folder = std::env::temp_dir().join(format!("hedgerow-same-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().to_owned();
         let (left, right) = (folder.join("left"), folder.join("right"));
         let mut bytes = vec![7; 3 << 20];
         std::fs::write(&left, &bytes).unwrap();
@@ -160,6 +160,5 @@ mod tests {
         std::fs::write(&right, &bytes).unwrap();
         let text = same(&left, &right).unwrap_err().to_string();
         assert!(text.contains("byte 2097157 differs"), "{text}");
-        std::fs::remove_dir_all(&folder).unwrap();
     }
 }

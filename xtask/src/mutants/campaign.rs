@@ -256,11 +256,9 @@ fn listed(seeds: &[u64]) -> String {
 }
 
 pub(super) fn sweep(simulator: &Path, stretch: &Stretch<'_>, jobs: usize) -> anyhow::Result<Swept> {
-    let file = |name: &str| {
-        let name = format!("mutants-{}-{name}.json", std::process::id());
-        std::env::temp_dir().join(name)
-    };
-    let (json, coverage) = (file("results"), file("coverage"));
+    let folder = tempfile::tempdir()?;
+    let file = |name: &str| folder.path().join(name);
+    let (json, coverage) = (file("results.json"), file("coverage.json"));
     let mut command = limited(ANSWER_TIMEOUT, "env");
     command.arg(simulator).args(["sweep", "--no-html"]);
     command.args(["--seeds", &listed(&stretch.seeds)]);
@@ -281,10 +279,8 @@ pub(super) fn sweep(simulator: &Path, stretch: &Stretch<'_>, jobs: usize) -> any
         bail!("{stretch:?}: no answer in {ANSWER_TIMEOUT:?}");
     }
     let read = |path: &Path| {
-        let text = std::fs::read_to_string(path)
-            .with_context(|| format!("{}: {}", finished.status, finished.text))?;
-        std::fs::remove_file(path)?;
-        anyhow::Ok(text)
+        std::fs::read_to_string(path)
+            .with_context(|| format!("{}: {}", finished.status, finished.text))
     };
     let mut swept = Swept {
         outcomes: parse(&read(&json)?)?,
@@ -392,21 +388,23 @@ mod tests {
         }
     }
 
-    fn record() -> Record {
-        let folder = std::env::temp_dir().join(format!("campaign-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+    fn record() -> (Record, tempfile::TempDir) {
+        let folder = tempfile::tempdir().unwrap();
         let samples = Samples {
             from: 0,
             seeds: 60,
             count: 3,
         };
-        let path = folder.join(format!("{:?}.json", std::thread::current().id()));
-        Record::open(&path, "a", &samples, Others::GivenUp).unwrap()
+        let path = folder.path().join("results.json");
+        (
+            Record::open(&path, "a", &samples, Others::GivenUp).unwrap(),
+            folder,
+        )
     }
 
     #[test]
     fn seeds_that_never_come_to_a_mutant_are_not_run_with_it() {
-        let mut record = record();
+        let (mut record, _folder) = record();
         let asked = RefCell::new(Vec::new());
         let run = |stretch: &Stretch<'_>| {
             let mutant = stretch.mutant.map(str::to_owned);
@@ -433,7 +431,7 @@ mod tests {
 
     #[test]
     fn a_mutant_is_given_up_once_its_median_is_known() {
-        let mut record = record();
+        let (mut record, _folder) = record();
         let run = |stretch: &Stretch<'_>| Ok(simulated(stretch));
         record.samples.count = 5;
         run_clean(&mut record, 100, false, &run).unwrap();
@@ -460,7 +458,7 @@ mod tests {
 
     #[test]
     fn cells_are_hit_once_any_seed_has_hit_them() {
-        let mut record = record();
+        let (mut record, _folder) = record();
         let run = |stretch: &Stretch<'_>| Ok(simulated(stretch));
         run_clean(&mut record, 10, true, &run).unwrap();
         assert_eq!((record.clean.never_hit.len(), record.clean.twice), (1, 10));
@@ -472,7 +470,7 @@ mod tests {
 
     #[test]
     fn what_the_first_ten_thousand_never_hit_is_kept() {
-        let mut record = record();
+        let (mut record, _folder) = record();
         let run = |stretch: &Stretch<'_>| Ok(simulated(stretch));
         record.clean.seeds = EARLY_SEEDS - 30;
         record.clean.never_hit = [9970, 10_000].map(|seed| format!("cell {seed}")).into();

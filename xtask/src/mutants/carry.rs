@@ -155,7 +155,8 @@ mod tests {
             seeds,
             count: 1,
         };
-        let path = std::env::temp_dir().join(format!("carry-{}", std::process::id()));
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("results.json");
         Record::open(&path, "a", &samples, Others::GivenUp).unwrap()
     }
 

@@ -316,8 +316,8 @@ mod tests {
 
     #[test]
     fn results_are_gone_on_with_and_never_mixed_with_those_of_other_sources() {
-        let folder = std::env::temp_dir().join(format!("mutants-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().to_owned();
         let path = folder.join("results.json");
         let samples = Samples {
             from: 0,
@@ -385,6 +385,5 @@ mod tests {
         };
         let other = Record::open(&path, "b", &wider, Others::Refused).unwrap_err();
         assert!(other.to_string().contains("40 seeds"), "{other}");
-        std::fs::remove_dir_all(&folder).unwrap();
     }
 }

@@ -327,7 +327,8 @@ mod tests {
 
     #[test]
     fn the_median_counts_samples_that_are_left_as_longer() {
-        let path = std::env::temp_dir().join("no-such-results.json");
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("results.json");
         let samples = Samples {
             from: 0,
             seeds: 40,

@@ -132,12 +132,12 @@ mod tests {
 
     #[test]
     fn a_clone_without_the_release_is_told_what_to_do() {
-        let folder = std::env::temp_dir().join(format!("hedgerow-shallow-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().to_owned();
         expected(Command::new("git").arg("init").arg(&folder)).unwrap();
         let text = extract(&folder, RELEASES[0].commit, &folder)
             .unwrap_err()
             .to_string();
-        std::fs::remove_dir_all(&folder).unwrap();
         assert!(
             text.contains("git fetch --unshallow") && text.contains("--old"),
             "{text}"

@@ -51,7 +51,7 @@ impl Decoder {
                 return Ok(file);
             }
         }
-        let raw = self.temporary()?;
+        let raw = super::temporary()?;
         let line = |done_bytes| progress_line("joining the extents", done_bytes, Some(size_bytes));
         for extent in &extents {
             let data = extent.open(directory)?.take(extent.size_bytes);

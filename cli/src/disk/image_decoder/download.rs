@@ -20,7 +20,7 @@ const HEADERS_BYTES_MAX: usize = 1 << 20;
 
 impl Decoder {
     pub(super) fn download(&self, url: &str) -> anyhow::Result<File> {
-        let (image, headers) = (self.temporary()?, self.temporary()?);
+        let (image, headers) = (super::temporary()?, super::temporary()?);
         let mut checksums: Vec<Checksum> = Vec::new();
         self.show("connecting to the server".into());
         self.run(&mut curl(url, &headers), |body| {

@@ -54,7 +54,7 @@ impl Decoder {
             let is_whole = member.offset_bytes.saturating_add(member.size_bytes) <= archive_bytes;
             ensure!(is_whole, "{CUT}: it ends within {:?}", member.name);
         }
-        let (disk, image) = (only_disk(&members)?, self.temporary()?);
+        let (disk, image) = (only_disk(&members)?, super::temporary()?);
         for manifest in members.iter().filter(|it| is_manifest(&it.name)) {
             self.check_members(archive, manifest, &members, disk)?;
         }

@@ -4,6 +4,8 @@
 
 use std::io::Write as _;
 
+use tempfile::TempDir;
+
 use super::*;
 
 const SIZE_BYTES_MAX: u64 = 8192;
@@ -12,27 +14,25 @@ const OVERLAY: &[u8] = b"QFI\xfb\0\0\0\x03\0\0\0\0\0\0\x02\0";
 
 /// A test's directory.
 struct Folder {
-    path: PathBuf,
+    directory: TempDir,
     decoder: Decoder,
 }
 
 impl Folder {
-    /// Each test has its own `number`.
-    fn new(number: u64) -> Self {
-        let nonce = (u64::from(std::process::id()) << 8) + number;
-        let path = std::env::temp_dir().join(format!("hedgerow-decoder-{nonce}"));
-        std::fs::create_dir_all(path.join("vm")).unwrap();
+    fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(directory.path().join("vm")).unwrap();
         let limits = ImageLimits {
             size_bytes: SIZE_BYTES_MAX,
             room_bytes: None,
         };
-        let decoder = Decoder::new(nonce, limits);
-        Self { path, decoder }
+        let decoder = Decoder::new(limits);
+        Self { directory, decoder }
     }
 
     fn write(&self, name: &str, bytes: &[u8]) -> PathBuf {
-        std::fs::write(self.path.join(name), bytes).unwrap();
-        self.path.join(name)
+        std::fs::write(self.directory.path().join(name), bytes).unwrap();
+        self.directory.path().join(name)
     }
 
     fn read(&self, argument: &Path, is_raw: bool) -> anyhow::Result<Vec<u8>> {
@@ -50,12 +50,6 @@ impl Folder {
         drop(writer);
         let path = format!("/proc/self/fd/{}", reader.as_raw_fd());
         self.read(Path::new(&path), is_raw)
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        drop(std::fs::remove_dir_all(&self.path));
     }
 }
 
@@ -85,19 +79,19 @@ fn archive(names: &[&str], data: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_pipe_is_decoded_like_a_file_up_to_the_size_limit() {
-    let folder = Folder::new(0);
+    let folder = Folder::new();
     assert_eq!(folder.pipe(&[0; 700], false).unwrap(), [0; 700]);
     assert_eq!(folder.pipe(OVERLAY, true).unwrap(), OVERLAY);
     refused(folder.pipe(OVERLAY, false), "names another file");
     refused(folder.pipe(&[1; 8193], true), "--max-size");
-    refused(folder.read(&folder.path, false), "a directory");
+    refused(folder.read(folder.directory.path(), false), "a directory");
     let url = format!("file://{}", folder.write("a", b"data").display());
     refused(folder.read(Path::new(&url), false), "only http and https");
 }
 
 #[test]
 fn an_ova_must_hold_exactly_one_whole_disk() {
-    let folder = Folder::new(1);
+    let folder = Folder::new();
     let ova = archive(
         &["a.img.ovf", "a.img", "._a.img", "._a.mf", "b.iso"],
         b"data",
@@ -118,7 +112,7 @@ fn an_ova_must_hold_exactly_one_whole_disk() {
 
 #[test]
 fn flat_extents_are_joined_as_raw_data() {
-    let folder = Folder::new(2);
+    let folder = Folder::new();
     let first = [OVERLAY, &[1; 496]].concat();
     folder.write("vm/a =1.vmdk", &first);
     folder.write("vm/b.vmdk", &[[2; 512], [3; 512], [4; 512]].concat());
@@ -141,12 +135,12 @@ fn flat_extents_are_joined_as_raw_data() {
 
 #[test]
 fn a_descriptor_reaches_no_other_file() {
-    let folder = Folder::new(3);
+    let folder = Folder::new();
     let outside = folder.write("other.vmdk", &[1; 512]);
     folder.write("vm/notes", &[1; 512]);
     folder.write("vm/flat.vmdk", &[1; 512]);
-    std::os::unix::fs::symlink(&outside, folder.path.join("vm/link.vmdk")).unwrap();
-    std::fs::create_dir(folder.path.join("vm/folder.vmdk")).unwrap();
+    std::os::unix::fs::symlink(&outside, folder.directory.path().join("vm/link.vmdk")).unwrap();
+    std::fs::create_dir(folder.directory.path().join("vm/folder.vmdk")).unwrap();
     let naming = |name: &str| descriptor(&format!("RW 1 FLAT \"{name}\" 0"));
     let absolute = outside.to_str().unwrap();
     for name in [
@@ -167,7 +161,7 @@ fn a_descriptor_reaches_no_other_file() {
 
 #[test]
 fn an_edited_descriptor_is_not_taken_for_a_raw_image() {
-    let folder = Folder::new(4);
+    let folder = Folder::new();
     folder.write("vm/a.vmdk", &[7; 512]);
     let text = "\u{feff}\r\nversion=1\r\ncreateType=\"vmfs\"\r\nRW 1 VMFS \"a.vmdk\"\r\n\0\0\r";
     let wide = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
@@ -198,7 +192,7 @@ fn ova(descriptor: &[u8], disk: &[u8], manifest: &str) -> Vec<u8> {
 
 #[test]
 fn an_ova_must_have_the_checksums_of_its_manifest() {
-    let folder = Folder::new(5);
+    let folder = Folder::new();
     let manifest = format!("SHA1(a.ovf)= {SHA1}\r\n\r\nSHA2-256 (a (1).img) = {SHA256}\r\n");
     let good = ova(b"data", b"data", &manifest);
     assert_eq!(folder.file(&good).unwrap(), b"data");
@@ -218,7 +212,7 @@ fn an_ova_must_have_the_checksums_of_its_manifest() {
 
 #[test]
 fn an_unpacked_image_must_have_the_checksum_of_a_manifest_beside_it() {
-    let folder = Folder::new(6);
+    let folder = Folder::new();
     let manifest = format!("SHA256(image)= {SHA256}\nSHA1(flat.vmdk)= {SHA1}\n");
     folder.write("vm/a.mf", manifest.as_bytes());
     assert_eq!(folder.file(b"data").unwrap(), b"data");
@@ -232,7 +226,7 @@ fn an_unpacked_image_must_have_the_checksum_of_a_manifest_beside_it() {
 
 #[test]
 fn each_header_with_a_checksum_tells_a_changed_download() {
-    let folder = Folder::new(7);
+    let folder = Folder::new();
     let open = |name, data| File::open(folder.write(name, data)).unwrap();
     let (good, bad) = (open("good", b"data"), open("bad", b"dato"));
     let md5 = "jXd/OF09/siBXSD3SWAm3A==";
@@ -258,7 +252,7 @@ fn each_header_with_a_checksum_tells_a_changed_download() {
 
 #[test]
 fn a_manifest_beside_an_image_is_read_in_each_spelling() {
-    let folder = Folder::new(31);
+    let folder = Folder::new();
     for manifest in [
         format!("SHA256(./image)= {SHA256}\n"),
         format!("SHA256(/no/such/folder/image)= {SHA256}\n"),

@@ -12,6 +12,7 @@ use hedgerow_env::StoreId;
 use hedgerow_protocol::PoolPart;
 use hedgerow_protocol::SmartVerdict::{Failing, Passed, Unknown, Warning};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use super::smart::Reading;
 use super::*;
@@ -22,26 +23,21 @@ struct Machine {
     locations: Vec<PartLocation>,
     seconds: u64,
     began: WallTime,
-}
-
-impl Drop for Machine {
-    fn drop(&mut self) {
-        fs::remove_dir_all(&self.root).ok();
-    }
+    _temporary: TempDir,
 }
 
 impl Machine {
     /// Its system is on `sda`.
-    fn new(test: &str) -> Self {
-        let name = format!("hedgerow-survey-{test}-{}", std::process::id());
-        let root = std::env::temp_dir().canonicalize().unwrap().join(name);
-        fs::create_dir_all(&root).unwrap();
+    fn new() -> Self {
+        let temporary = tempfile::tempdir().unwrap();
+        let root = temporary.path().canonicalize().unwrap();
         let machine = Self {
             surveyor: Self::start(&root),
             began: WallTime(root.metadata().unwrap().mtime().unsigned_abs() * 1000),
             locations: Vec::new(),
             seconds: 0,
             root,
+            _temporary: temporary,
         };
         machine.drive("sda", "8:0", "SYSTEM");
         machine.unmount_pools();
@@ -138,7 +134,7 @@ const SYSTEM: &str = "SYSTEM Other mounted at /";
 
 #[test]
 fn a_pool_is_traced_to_every_drive_below_its_file_system() {
-    let mut machine = Machine::new("stacks");
+    let mut machine = Machine::new();
     for (index, name) in ["b", "c", "d", "e", "f"].into_iter().enumerate() {
         machine.drive(&format!("sd{name}"), &format!("65:{index}"), name);
     }
@@ -173,7 +169,7 @@ fn a_pool_is_traced_to_every_drive_below_its_file_system() {
 
 #[test]
 fn only_a_drive_that_is_known_to_be_blank_is_unused() {
-    let mut machine = Machine::new("unused");
+    let mut machine = Machine::new();
     for (index, name) in ["b", "c", "d", "e", "f", "g", "h"].into_iter().enumerate() {
         machine.drive(&format!("sd{name}"), &format!("65:{index}"), name);
     }
@@ -201,7 +197,7 @@ fn only_a_drive_that_is_known_to_be_blank_is_unused() {
 
 #[test]
 fn a_failed_pool_keeps_its_serial_number_when_another_drive_takes_the_name() {
-    let mut machine = Machine::new("failed");
+    let mut machine = Machine::new();
     machine.drive("sdb", "8:16", "OLD");
     machine.pool("p", "8:16", "xfs /dev/sdb rw");
     machine.check(&["OLD Pool p", SYSTEM]);
@@ -219,7 +215,7 @@ fn a_failed_pool_keeps_its_serial_number_when_another_drive_takes_the_name() {
 
 #[test]
 fn a_predicted_failure_outlasts_failed_readings_and_restarts_but_a_pass_expires() {
-    let mut machine = Machine::new("collected");
+    let mut machine = Machine::new();
     machine.collect("sda", "SYSTEM", false);
     assert_eq!(machine.smart().verdict, Failing);
     machine.write("run/hedgerow-smart/sda.json", "");
@@ -237,7 +233,7 @@ fn a_predicted_failure_outlasts_failed_readings_and_restarts_but_a_pass_expires(
 
 #[test]
 fn smartctl_may_be_missing_or_hang() {
-    let mut machine = Machine::new("direct");
+    let mut machine = Machine::new();
     assert!(machine.smart().problem.unwrap().contains("not installed"));
     machine.install_smartctl(r#"echo '{"smart_status":{"passed":true}}'; exit 4"#);
     machine.seconds += 300;

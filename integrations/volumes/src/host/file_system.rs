@@ -147,21 +147,20 @@ impl FileSystem {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::File;
     use std::os::unix::fs::FileExt as _;
+
+    use tempfile::NamedTempFile;
 
     use super::*;
 
     /// A sparse file in place of a disk.
-    struct Image(String, File);
+    struct Image(String, NamedTempFile);
 
     impl Image {
-        fn new(name: &str, bytes: u64) -> Self {
-            let name = format!("hedgerow-{name}-{}.img", std::process::id());
-            let path = std::env::temp_dir().join(name).display().to_string();
-            let file = File::create(&path).unwrap();
-            file.set_len(bytes).unwrap();
-            Self(path, file)
+        fn new(bytes: u64) -> Self {
+            let file = NamedTempFile::new().unwrap();
+            file.as_file().set_len(bytes).unwrap();
+            Self(file.path().display().to_string(), file)
         }
 
         /// What `mkfs.ext4` has written just before its last step.
@@ -171,7 +170,7 @@ mod tests {
         }
 
         fn wipe_superblock(&self) {
-            self.1.write_all_at(&[0; 1024], 1024).unwrap();
+            self.1.as_file().write_all_at(&[0; 1024], 1024).unwrap();
         }
 
         async fn prepare_used(&self) -> Result<FileSystem> {
@@ -179,18 +178,12 @@ mod tests {
         }
     }
 
-    impl Drop for Image {
-        fn drop(&mut self) {
-            std::fs::remove_file(&self.0).unwrap();
-        }
-    }
-
     #[tokio::test]
     async fn an_interrupted_format_is_repeated_also_after_the_disk_has_grown() {
         for bytes in [1 << 20, 3 << 20, 64 << 20, 513 << 20, 10 << 30] {
-            let image = Image::new("interrupted", bytes);
+            let image = Image::new(bytes);
             image.interrupt_mkfs().await;
-            image.1.set_len(bytes * 3).unwrap();
+            image.1.as_file().set_len(bytes * 3).unwrap();
             assert_eq!(image.prepare_used().await.unwrap(), FileSystem::Ext4);
             run(&["e2fsck", "-f", "-n", &image.0]).await.unwrap();
         }
@@ -198,7 +191,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_file_system_that_was_ready_to_mount_is_never_formatted_again() {
-        let image = Image::new("finished", 64 << 20);
+        let image = Image::new(64 << 20);
         // The driver dies after `mkfs` has ended, and the next attempt only removes the marks.
         FileSystem::Ext4.make(&image.0).await.unwrap();
         run(&["e2label", &image.0, "kept"]).await.unwrap();

@@ -4,8 +4,6 @@
 //! mount that from a read-only device, and with `norecovery` would omit files that were synced. So
 //! each host replays the journal into an overlay of its own.
 
-use std::os::unix::fs::DirBuilderExt as _;
-
 use super::command::{Tool, run};
 use super::sysfs::{self, Map};
 use crate::error::{Kind, Result, on};
@@ -42,27 +40,13 @@ pub(super) async fn remove(overlay: &Map) -> Result<()> {
     run(&["dmsetup", "--noudevsync", "remove", "--retry", name]).await
 }
 
-/// Its file is unlinked, and so goes with it.
+/// Its file is unlinked, and so goes with it. Only this user can open the file, which will hold
+/// blocks of a volume.
 async fn loop_device(name: &str) -> Result<String> {
-    let folder = private_folder(name)?;
-    let path = format!("{folder}/store");
-    let attaching = async {
-        let file = std::fs::File::create_new(&path).map_err(on(&path))?;
-        file.set_len(STORE_BYTES).map_err(on(&path))?;
-        let losetup = Tool::new("losetup");
-        losetup.output(&["--find", "--show", &path]).await
-    };
-    let device = attaching.await;
-    std::fs::remove_dir_all(&folder).map_err(on(&folder))?;
-    Ok(device?.trim().to_owned())
-}
-
-/// A new folder that only this user can enter, since its file will hold blocks of a volume.
-fn private_folder(name: &str) -> Result<String> {
-    let now = std::time::SystemTime::UNIX_EPOCH.elapsed();
-    let name = format!("{name}-{}", now.unwrap_or_default().as_nanos());
-    let folder = std::env::temp_dir().join(name).display().to_string();
-    let made = std::fs::DirBuilder::new().mode(0o700).create(&folder);
-    made.map_err(on(&folder))?;
-    Ok(folder)
+    let file = tempfile::NamedTempFile::with_prefix(name).map_err(on("the overlay's file"))?;
+    let path = file.path().display().to_string();
+    file.as_file().set_len(STORE_BYTES).map_err(on(&path))?;
+    let losetup = Tool::new("losetup");
+    let device = losetup.output(&["--find", "--show", &path]).await?;
+    Ok(device.trim().to_owned())
 }

@@ -249,23 +249,17 @@ mod tests {
     }
 
     /// A folder in place of sysfs.
-    struct Tree(PathBuf);
+    struct Tree(tempfile::TempDir);
 
     impl Tree {
-        fn new(name: &str) -> Self {
-            Self(std::env::temp_dir().join(format!("hedgerow-{name}-{}", std::process::id())))
+        fn new() -> Self {
+            Self(tempfile::tempdir().unwrap())
         }
 
         fn set(&self, file: &str, text: &str) {
-            let file = self.0.join(file);
+            let file = self.0.path().join(file);
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(file, format!("{text}\n")).unwrap();
-        }
-    }
-
-    impl Drop for Tree {
-        fn drop(&mut self) {
-            std::fs::remove_dir_all(&self.0).unwrap();
         }
     }
 
@@ -285,7 +279,7 @@ mod tests {
 
     #[test]
     fn multipath_is_on_if_the_kernel_has_it_and_cannot_turn_it_off() {
-        let tree = Tree::new("parameters");
+        let tree = Tree::new();
         for (parameter, value, is_on) in [
             ("io_timeout", "30", false),
             ("iopolicy", "numa", true),
@@ -293,13 +287,17 @@ mod tests {
             ("multipath", "Y", true),
         ] {
             tree.set(parameter, value);
-            assert_eq!(has_native_multipath(&tree.0), is_on, "{parameter}={value}");
+            assert_eq!(
+                has_native_multipath(tree.0.path()),
+                is_on,
+                "{parameter}={value}"
+            );
         }
     }
 
     #[test]
     fn a_controller_is_optimized_only_while_it_is_live() {
-        let tree = Tree::new("controller");
+        let tree = Tree::new();
         tree.set("hostnqn", "me");
         tree.set("subsysnqn", NQN);
         tree.set("address", "traddr=10.0.0.1,trsvcid=4420,src_addr=10.0.0.9");
@@ -311,21 +309,21 @@ mod tests {
         ] {
             tree.set("state", state);
             tree.set("nvme0c1n1/ana_state", access);
-            let found = Controller::read(tree.0.clone(), &host("me")).unwrap();
+            let found = Controller::read(tree.0.path().into(), &host("me")).unwrap();
             assert_eq!((found.state, found.size_bytes()), (wanted, Some(4096)));
             assert_eq!(found.portal.to_string(), "10.0.0.1:4420");
         }
-        assert!(Controller::read(tree.0.clone(), &host("other")).is_none());
+        assert!(Controller::read(tree.0.path().into(), &host("other")).is_none());
     }
 
     #[tokio::test]
     async fn a_reconnecting_controller_takes_the_secrets_of_a_changed_file() {
-        let tree = Tree::new("secrets");
+        let tree = Tree::new();
         tree.set("hostnqn", "me");
         tree.set("subsysnqn", NQN);
         tree.set("address", "traddr=10.0.0.1,trsvcid=4420");
         let secrets = Secrets::parse(b"DHHC-1:00:c: DHHC-1:00:d:").unwrap();
-        let controller = || Controller::read(tree.0.clone(), &host("me")).unwrap();
+        let controller = || Controller::read(tree.0.path().into(), &host("me")).unwrap();
         for (state, secret, wanted) in [
             ("live", "DHHC-1:00:a:", false),
             ("connecting", "none", false),
@@ -341,20 +339,20 @@ mod tests {
             tree.set("dhchap_ctrl_secret", former);
             controller().replace_secrets(&secrets).await.unwrap();
             assert!(!controller().retries_other_secret(&secrets));
-            let stored = attribute(&tree.0.join("dhchap_ctrl_secret"));
+            let stored = attribute(&tree.0.path().join("dhchap_ctrl_secret"));
             assert_eq!(stored.unwrap(), wanted);
         }
     }
 
     #[test]
     fn the_device_is_the_visible_one_with_the_nguid() {
-        let (tree, subsystem) = (Tree::new("devices"), Subsystem::parse(NQN).unwrap());
+        let (tree, subsystem) = (Tree::new(), Subsystem::parse(NQN).unwrap());
         let nguid = "00010203-0405-0607-0809-0a0b0c0d0e0f";
         tree.set("nvme0n1/nguid", &nguid.replace('f', "0"));
         tree.set("nvme1c1n1/nguid", nguid);
         tree.set("nvme1c1n1/hidden", "1");
-        assert_eq!(subsystem.device_in(&tree.0), None);
+        assert_eq!(subsystem.device_in(tree.0.path()), None);
         tree.set("nvme1n1/nguid", nguid);
-        assert_eq!(subsystem.device_in(&tree.0).unwrap(), "nvme1n1");
+        assert_eq!(subsystem.device_in(tree.0.path()).unwrap(), "nvme1n1");
     }
 }
