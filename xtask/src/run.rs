@@ -285,6 +285,25 @@ impl Background {
         Ok(())
     }
 
+    /// Its process id; an error if it has ended.
+    pub(crate) fn running(&self) -> anyhow::Result<u32> {
+        self.must_run().map(|()| self.pid())
+    }
+
+    /// Whether it has ended; an error, with its last output, if it failed.
+    pub(crate) fn has_ended(&self) -> anyhow::Result<bool> {
+        match self.exit_status()? {
+            Some(status) if !status.success() => bail!("{}: {status}{}", self.name, self.tail()),
+            status => Ok(status.is_some()),
+        }
+    }
+
+    /// Takes the lines of standard output that no caller has read yet.
+    pub(crate) fn output(&self) -> String {
+        let lines = self.lines.lock().expect(LOCK);
+        lines.try_iter().map(|line| line + "\n").collect()
+    }
+
     /// Unlike [`Background::must_run`], this does not count as having seen its end.
     pub(crate) fn is_running(&self) -> bool {
         self.child().try_wait().is_ok_and(|status| status.is_none())
@@ -308,10 +327,15 @@ impl Background {
 
     /// `kill -9`, and waits until it is gone.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
-        self.must_run()?;
-        self.child().kill()?;
+        self.kill_without_waiting()?;
         self.child().wait()?;
         self.exit_status().map(drop)
+    }
+
+    /// `kill -9`; an error if it has ended by itself.
+    pub(crate) fn kill_without_waiting(&mut self) -> anyhow::Result<()> {
+        self.must_run()?;
+        Ok(self.child().kill()?)
     }
 
     /// Sends a signal such as `INT` and waits for the end; an error if it takes longer than `limit`.
@@ -339,11 +363,8 @@ impl Background {
 
     /// Waits for the end; an error if it takes longer than `limit` or the exit code is not 0.
     pub(crate) fn finish(&mut self, limit: Duration) -> anyhow::Result<()> {
-        let status = self.wait(limit)?;
-        if !status.success() {
-            bail!("{}: {status}{}", self.name, self.tail());
-        }
-        Ok(())
+        self.wait(limit)?;
+        self.has_ended().map(drop)
     }
 }
 

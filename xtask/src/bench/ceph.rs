@@ -16,11 +16,12 @@ use super::figures::{Figures, Role, Target};
 use super::fio::Disk;
 use super::meter::measure;
 use super::options::AwaitFlush;
-use super::process::{COMMAND_TIMEOUT, Folder, Process, wait_for};
+use super::process::{COMMAND_TIMEOUT, Folder, finish, wait_for};
 use super::rounds::{Plan, System};
 use super::s3::{BUCKET, Gateway};
 use super::workload::{Protocol, Reach, Workload};
 use crate::cluster::free_ports;
+use crate::run::Background;
 
 pub(super) const OSDS: u64 = 3;
 const KEYRING: &str = "keyring";
@@ -38,9 +39,9 @@ const PROFILE_SETTINGS: [&str; 2] = [
 
 pub(super) struct Ceph {
     // Fields are dropped in this order: the processes end before their directory goes.
-    radosgw: Option<(Process, Gateway)>,
+    radosgw: Option<(Background, Gateway)>,
     /// The monitor and the OSDs.
-    daemons: Vec<Process>,
+    daemons: Vec<Background>,
     osds: u64,
     pub(super) folder: Folder,
     profile: Option<&'static str>,
@@ -187,13 +188,13 @@ impl Ceph {
                 "dd if=/dev/zero of={name}/block bs=16M count={blocks} oflag=direct"
             ));
             let limit = COMMAND_TIMEOUT * u32::try_from(1 + (bytes >> 32))?;
-            self.folder.spawn("dd", &mut dd)?.finish(limit)?;
+            self.folder.run_within(&mut dd, limit)?;
             self.tool(&format!("ceph osd new {id} {osd}"))?;
             let mut mkfs = command(&format!("ceph-osd -i {osd} --mkfs --osd-uuid {id}"));
             formatting.push(self.folder.spawn(&format!("mkfs.{osd}"), &mut mkfs)?);
         }
         for (osd, mkfs) in formatting.into_iter().enumerate() {
-            mkfs.finish(COMMAND_TIMEOUT)?;
+            finish(mkfs, COMMAND_TIMEOUT).with_context(|| format!("formatting osd.{osd}"))?;
             let mut start = command(&format!("ceph-osd -i {osd} -f"));
             let daemon = self.folder.spawn(&format!("osd.{osd}"), &mut start)?;
             self.daemons.push(daemon);
@@ -277,9 +278,9 @@ impl System for Ceph {
     }
 
     fn daemons(&mut self) -> anyhow::Result<Vec<u32>> {
-        let radosgw = self.radosgw.iter_mut().map(|(process, _)| process);
-        let all = self.daemons.iter_mut().chain(radosgw);
-        all.map(Process::running).collect()
+        let radosgw = self.radosgw.iter().map(|(process, _)| process);
+        let all = self.daemons.iter().chain(radosgw);
+        all.map(Background::running).collect()
     }
 
     fn run(&mut self, plan: &Plan, target: &Target, workload: Workload) -> anyhow::Result<Figures> {

@@ -5,26 +5,25 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::figures::{Figures, Role, Target};
 use super::fio::Disk;
 use super::load;
 use super::meter::{Client, measure};
 use super::options::Scenario;
-use super::process::{COMMAND_TIMEOUT, Folder, Process, sleep, wait_for};
+use super::process::{COMMAND_TIMEOUT, Folder, sleep, supervise, wait_for};
 use super::rounds::{Plan, System};
 use super::s3::{BUCKET, Gateway};
 use super::workload::{Protocol, Reach, Workload};
 use crate::ci::packages::QEMU_DRIVERS;
-use crate::cluster::{free_ports, whole};
+use crate::cluster::Gateway::{Iscsi, Nbd, Nfs, Nvme, S3};
+use crate::cluster::{self, Node, logs, whole};
+use crate::run::Background;
 
-/// The nodes that found the cluster. The others join it.
-const SEEDS: usize = 3;
 /// What each pool preallocates.
 pub(super) const JOURNAL_BYTES: u64 = 1 << 30;
 pub(super) const DISK: &str = "bench";
-const KEY_FILE: &str = "master.keys";
 /// A socket's path is short, and qemu wants it absolute. Both ends run in the cluster's directory.
 const BRIDGE_SOCKET: &str = "/proc/self/cwd/bridge.sock";
 /// qemu's NBD server handles no more requests of one connection at a time.
@@ -38,12 +37,10 @@ pub(super) struct Build {
     pub(super) name: String,
     pub(super) role: Role,
     pub(super) binary: PathBuf,
-    /// The switch that is off.
-    pub(super) without: Option<String>,
     /// The service that its disks have.
     pub(super) with: Option<String>,
-    /// A line of `[tuning]`.
-    pub(super) setting: Option<String>,
+    /// A key of `[tuning]`, and its value.
+    pub(super) tuning: Option<(String, Value)>,
     /// The client of the direct protocols, if any is measured. Only then do nodes serve NVMe, which a
     /// baseline may lack.
     pub(super) load_client: Option<PathBuf>,
@@ -62,112 +59,108 @@ impl Build {
         }
     }
 
-    fn encrypts(&self) -> bool {
-        matches!(self.with.as_deref(), Some("encryption" | "aes-256-gcm"))
+    /// Whether it has neither a service nor a changed setting.
+    pub(super) fn is_plain(&self) -> bool {
+        self.with.is_none() && self.tuning.is_none()
     }
-}
 
-/// Ports of loopback.
-struct Ports {
-    rpc: Vec<u16>,
-    iscsi: u16,
-    nbd: u16,
-    s3: u16,
-    nfs: Option<u16>,
-    nvme: Option<u16>,
+    /// Only the scenario that needs NFS gets it, since a baseline may lack it.
+    fn plan(&self, folder: &Path, scenario: Option<Scenario>) -> cluster::Plan {
+        let plan = cluster::Cluster::plan(folder).program(&self.binary);
+        let mut plan = plan.nodes(self.nodes).serve(0, &[Iscsi, Nbd, S3]);
+        if self.load_client.is_some() {
+            plan = plan.serve(0, &[Nvme]);
+        }
+        if matches!(self.with.as_deref(), Some("encryption" | "aes-256-gcm")) {
+            plan = plan.key_file();
+        }
+        plan.configure(.., |config| {
+            if let Some((key, value)) = &self.tuning {
+                config.set(json!({ "tuning": { key: value } }));
+            }
+            match scenario {
+                Some(Scenario::Scale) => config.set(json!({ "shards": 1 })),
+                Some(Scenario::Files) => {
+                    config.serve(&[Nfs]);
+                    config.set(json!({ "nfs": { "portmapper": "off" } }));
+                }
+                _ => {}
+            }
+        })
+    }
 }
 
 pub(super) struct Cluster {
     // Fields are dropped in this order: the processes end before their directory goes.
     /// `qemu-nbd`, which serves the iSCSI disk to fio. Its session also keeps the disk attached
     /// between runs, as a host would.
-    bridge: Option<Process>,
+    bridge: Option<Background>,
     /// Keeps the wide disk attached.
-    holder: Option<Process>,
-    nodes: Vec<Process>,
+    holder: Option<Background>,
+    fixture: cluster::Cluster,
     pub(super) folder: Folder,
     build: Build,
-    ports: Ports,
     gateway: Option<Gateway>,
 }
 
 impl Cluster {
-    /// Starts the nodes, each with a pool of `capacity_bytes`, without waiting for them. Only the
-    /// scenario that needs NFS gets it, since a baseline may lack it.
+    /// Starts the nodes, each with a pool of `capacity_bytes`, without waiting for them.
     pub(super) fn start(
         parent: &Path,
         build: &Build,
         capacity_bytes: u64,
         scenario: Option<Scenario>,
     ) -> anyhow::Result<Cluster> {
-        let ports = free_ports(build.nodes + 5)?;
+        let folder = Folder::create(parent.join(build.name.replace(' ', "-")))?;
+        let plan = build.plan(folder.path(), scenario);
+        let mut fixture = plan.capacity(capacity_bytes).prepare()?;
+        for node in &mut fixture.nodes {
+            // The default level, since logging is part of what is measured.
+            node.log_level = "warn";
+            node.before_start = |command| supervise(without_credential(command));
+        }
         let mut cluster = Cluster {
             bridge: None,
             holder: None,
-            nodes: Vec::new(),
-            folder: Folder::create(parent.join(build.name.replace(' ', "-")))?,
+            fixture,
+            folder,
             build: build.clone(),
-            ports: Ports {
-                iscsi: ports[0],
-                nbd: ports[1],
-                s3: ports[2],
-                nfs: (scenario == Some(Scenario::Files)).then_some(ports[3]),
-                nvme: build.load_client.is_some().then_some(ports[4]),
-                rpc: ports[5..].to_vec(),
-            },
             gateway: None,
         };
-        if build.encrypts() {
-            let mut init = cluster.hedgerow();
-            cluster.folder.run(init.args(["kms", "keygen", KEY_FILE]))?;
-        }
-        for node in 0..build.nodes {
-            let data = cluster.folder.path().join(format!("node-{node}"));
-            let mut text = configuration(build, &cluster.ports, node, &data, capacity_bytes);
-            if scenario == Some(Scenario::Scale) {
-                text.insert_str(0, "shards = 1\n");
-            }
-            cluster.folder.write(&format!("node-{node}.toml"), text)?;
-        }
         cluster.start_nodes()?;
         Ok(cluster)
     }
 
     pub(super) fn start_nodes(&mut self) -> anyhow::Result<()> {
-        (0..self.build.nodes).try_for_each(|node| self.start_node(node))
+        self.fixture.nodes.iter_mut().try_for_each(Node::spawn)
     }
 
-    fn start_node(&mut self, node: usize) -> anyhow::Result<()> {
-        let name = format!("node-{node}");
-        let mut command = self.hedgerow();
-        command.args(["node", "--config", &format!("{name}.toml")]);
-        self.nodes.push(self.folder.spawn(&name, &mut command)?);
-        Ok(())
-    }
-
-    pub(super) fn kill_last_node(&mut self) {
-        drop(self.nodes.pop());
+    /// Kills the last node that runs, and returns it.
+    pub(super) fn kill_last_node(&mut self) -> anyhow::Result<&mut Node> {
+        let node = self.fixture.nodes.iter_mut().rfind(|one| one.is_started());
+        let node = node.context("no node runs")?;
+        node.kill()?;
+        Ok(node)
     }
 
     /// Kills the last node, and starts an empty one with its name and address.
     pub(super) fn replace_last_node(&mut self) -> anyhow::Result<()> {
-        self.kill_last_node();
-        let node = self.nodes.len();
-        std::fs::remove_dir_all(self.folder.path().join(format!("node-{node}")))?;
-        self.start_node(node)
+        let node = self.kill_last_node()?;
+        std::fs::remove_dir_all(&node.data_directory)?;
+        node.spawn()
     }
 
     /// `kill -9` of all nodes at once, while the disk is attached.
-    pub(super) fn kill_nodes(&mut self) {
-        self.nodes.iter_mut().for_each(Process::kill);
-        self.nodes.clear();
+    pub(super) fn kill_nodes(&mut self) -> anyhow::Result<()> {
+        self.fixture.kill_all()?;
         self.bridge = None;
+        Ok(())
     }
 
     /// Whether every node has printed its `ready` line.
     pub(super) fn is_listening(&self) -> bool {
-        let is_ready = |node: &Process| node.output().contains("ready node");
-        self.nodes.iter().all(is_ready)
+        let is_ready = |node: &Node| node.log().is_ok_and(|log| log.contains("ready node"));
+        self.fixture.nodes.iter().all(is_ready)
     }
 
     /// Waits until all nodes are up and no copy is missing.
@@ -290,7 +283,7 @@ impl Cluster {
         let text = |name: &str| key[name].as_str().context("`key create` printed no key");
         Ok(Gateway {
             bucket: BUCKET,
-            address: format!("127.0.0.1:{}", self.ports.s3),
+            address: self.fixture.nodes[0].endpoint(S3),
             access_key: text("id")?.to_owned(),
             secret_key: text("secret")?.to_owned(),
         })
@@ -307,16 +300,15 @@ impl Cluster {
     }
 
     pub(super) fn nbd_url_of(&self, disk: &str) -> String {
-        format!("nbd://127.0.0.1:{}/{disk}", self.ports.nbd)
+        self.fixture.nodes[0].nbd_url(disk)
     }
 
-    pub(super) fn nfs_address(&self, node: usize) -> anyhow::Result<String> {
-        let port = self.ports.nfs.context("the cluster has no NFS server")?;
-        Ok(format!("127.0.0.{}:{port}", node + 1))
+    pub(super) fn nfs_address(&self, node: usize) -> String {
+        self.fixture.nodes[node].endpoint(Nfs)
     }
 
-    pub(super) fn rpc_ports(&self) -> &[u16] {
-        &self.ports.rpc
+    pub(super) fn rpc_ports(&self) -> impl Iterator<Item = u16> {
+        self.fixture.nodes.iter().map(Node::rpc_port)
     }
 
     /// The flags of `disk create` for this build's service.
@@ -330,20 +322,18 @@ impl Cluster {
     }
 
     pub(super) fn ask_within(&self, arguments: &[&str], limit: Duration) -> anyhow::Result<Value> {
-        let mut command = self.hedgerow();
+        let mut command = Command::new(&self.build.binary);
+        without_credential(&mut command).env_remove("HEDGEROW_LOG");
         command.args(arguments).args(["--json", "--connect"]);
-        command.arg(format!("127.0.0.1:{}", self.ports.rpc[0]));
+        command.arg(&self.fixture.nodes[0].address);
         let text = self.folder.run_within(&mut command, limit)?;
         serde_json::from_str(&text).context(text)
     }
+}
 
-    fn hedgerow(&self) -> Command {
-        let mut command = Command::new(&self.build.binary);
-        // The user's settings are for another cluster.
-        command.env_remove("HEDGEROW_CREDENTIAL");
-        command.env_remove("HEDGEROW_LOG");
-        command
-    }
+/// The user's credential is for another cluster.
+fn without_credential(command: &mut Command) -> &mut Command {
+    command.env_remove("HEDGEROW_CREDENTIAL")
 }
 
 impl System for Cluster {
@@ -366,13 +356,19 @@ impl System for Cluster {
     }
 
     fn daemons(&mut self) -> anyhow::Result<Vec<u32>> {
-        let pids: anyhow::Result<_> = self.nodes.iter_mut().map(Process::running).collect();
-        pids.with_context(|| format!("the cluster \"{}\"", self.build.name))
+        self.fixture.must_run().with_context(|| {
+            // The backtrace of a panic may be longer than the output that the error shows.
+            let crash = logs::find_crash(self.folder.path());
+            let crash = crash.map_or_else(String::new, |crash| format!(" ({crash})"));
+            format!("the cluster \"{}\"{crash}", self.build.name)
+        })?;
+        let started = self.fixture.nodes.iter().filter(|node| node.is_started());
+        started.map(Node::pid).collect()
     }
 
     fn run(&mut self, plan: &Plan, target: &Target, workload: Workload) -> anyhow::Result<Figures> {
         let fio = |disk: Disk| disk.client(workload, plan.size_bytes, plan.seconds);
-        let client = match (target.protocol, &mut self.bridge, &self.gateway) {
+        let client = match (target.protocol, &self.bridge, &self.gateway) {
             (Protocol::S3, _, Some(gateway)) => gateway.client(workload, plan.seconds),
             (Protocol::Iscsi, Some(bridge), _) => {
                 let mut disk = Disk::nbd(&format!("nbd+unix:///?socket={BRIDGE_SOCKET}"));
@@ -395,58 +391,10 @@ impl System for Cluster {
     }
 }
 
-fn configuration(
-    build: &Build,
-    ports: &Ports,
-    node: usize,
-    data: &Path,
-    capacity_bytes: u64,
-) -> String {
-    let addresses = Vec::from_iter(ports.rpc.iter().map(|port| format!("127.0.0.1:{port}")));
-    let seeds = &addresses[..SEEDS];
-    let mut text = format!(
-        "name = \"node-{node}\"\n\
-         data_directory = {}\n\
-         listen = {:?}\n\
-         seeds = {seeds:?}\n\
-         [location]\n\
-         rack = \"rack-{node}\"\n\
-         [[pool]]\n\
-         directory = \"pool\"\n\
-         capacity = \"{}MiB\"\n",
-        // A JSON string is also a TOML string.
-        Value::from(data.to_string_lossy()),
-        addresses[node],
-        capacity_bytes >> 20,
-    );
-    if node == 0 {
-        for (name, port) in [("iscsi", ports.iscsi), ("nbd", ports.nbd), ("s3", ports.s3)] {
-            text += &format!("[{name}]\nlisten = \"127.0.0.1:{port}\"\n");
-        }
-    }
-    if let (0, Some(port)) = (node, ports.nvme) {
-        text += &format!("[nvme]\nlisten = \"127.0.0.1:{port}\"\n");
-    }
-    if let Some(port) = ports.nfs {
-        let address = format!("127.0.0.{}:{port}", node + 1);
-        text += &format!("[nfs]\nlisten = \"{address}\"\nportmapper = \"off\"\n");
-    }
-    if build.encrypts() {
-        let file = data.with_file_name(KEY_FILE);
-        text += &format!("[kms]\nfile = {}\n", Value::from(file.to_string_lossy()));
-    }
-    if let Some(switch) = &build.without {
-        text += &format!("[tuning]\n{switch} = false\n");
-    }
-    if let Some(setting) = &build.setting {
-        text += &format!("[tuning]\n{setting}\n");
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::e2e::empty_folder;
 
     #[test]
     fn a_variant_turns_its_switch_off_and_any_path_survives() {
@@ -454,26 +402,24 @@ mod tests {
             name: "without io_uring".into(),
             role: Role::Variant,
             binary: "hedgerow".into(),
-            without: Some("io_uring".into()),
             with: None,
-            setting: None,
+            tuning: Some(("io_uring".into(), false.into())),
             load_client: None,
-            nodes: 3,
+            nodes: 4,
         };
-        let ports = Ports {
-            rpc: vec![1, 2, 3],
-            iscsi: 4,
-            nbd: 5,
-            s3: 6,
-            nfs: None,
-            nvme: None,
-        };
-        let data = "a \"b\"\\\u{301}/node";
-        let text = configuration(&build, &ports, 0, Path::new(data), 3 << 30);
-        let file: toml::Table = text.parse().unwrap();
-        assert_eq!(file["data_directory"].as_str(), Some(data));
-        assert_eq!(file["tuning"]["io_uring"].as_bool(), Some(false));
-        assert_eq!(file["pool"][0]["capacity"].as_str(), Some("3072MiB"));
-        assert_eq!(file["nbd"]["listen"].as_str(), Some("127.0.0.1:5"));
+        let folder = empty_folder("unit-tests/bench a \"b\"\\\u{301}").unwrap();
+        let plan = build.plan(&folder, Some(Scenario::Scale));
+        let cluster = plan.capacity(3 << 30).prepare().unwrap();
+        let node = &cluster.nodes[0];
+        let text = std::fs::read_to_string(&node.config_file).unwrap();
+        let file: Value = toml::from_str(&text).unwrap();
+        assert_eq!(file["data_directory"], json!(folder.join("node-1")));
+        assert_eq!(file["tuning"], json!({ "io_uring": false }));
+        assert_eq!(file["pool"][0]["capacity"], "3072MiB");
+        assert_eq!(file["nbd"]["listen"], node.endpoint(Nbd));
+        assert_eq!(file["shards"], 1);
+        assert_eq!(cluster::list(&file, "seeds").len(), 3);
+        // An older release refuses tables that it does not know.
+        assert!(["nfs", "nvme", "tls"].iter().all(|key| file[key].is_null()));
     }
 }

@@ -9,20 +9,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
-use serde_json::json;
 
 use super::cluster::Build;
 use super::figures::{Spread, number};
 use super::fio::{self, Disk};
 use super::meter::{STARTED, await_quiet};
 use super::options::Options;
-use super::process::{COMMAND_TIMEOUT, Folder, Process, sleep, wait_for};
+use super::process::{COMMAND_TIMEOUT, Folder, interrupt, sleep, wait_for};
 use super::report::Report;
 use super::scenarios::spread;
 use super::workload::Workload;
 use crate::cluster::Gateway::Nbd;
 use crate::cluster::Mode::{Exclusive, Shared};
 use crate::cluster::{Cluster, Node};
+use crate::run::Background;
 
 /// Each disk is named after its mode. Ratios are against the first.
 const DISKS: [&str; 3] = ["ordinary", "exclusive", "shared"];
@@ -116,7 +116,7 @@ pub(super) fn data_bytes(options: &Options) -> u64 {
 
 struct Site {
     /// Idle NBD connections, which keep the disks attached between runs.
-    connections: Vec<Process>,
+    connections: Vec<Background>,
     cluster: Cluster,
     size_bytes: u64,
     /// Last, so that the nodes end before their directory goes.
@@ -131,7 +131,7 @@ pub(super) fn run(
     report: &Report,
 ) -> anyhow::Result<Clustered> {
     ensure!(
-        build.with.is_none() && build.without.is_none() && build.setting.is_none(),
+        build.is_plain(),
         "the scenario clustered takes no --with, --without or --set"
     );
     let mut site = Site::start(parent, build, capacity_bytes, options.size_bytes())?;
@@ -170,9 +170,7 @@ impl Site {
     ) -> anyhow::Result<Self> {
         let folder = Folder::create(parent.join("clustered"))?;
         let plan = Cluster::plan(&folder.path().join("cluster")).program(&build.binary);
-        let plan = plan.serve(0..2, &[Nbd]).configure(.., |config| {
-            config.pools[0].keys = json!({ "capacity": format!("{}MiB", capacity_bytes >> 20) });
-        });
+        let plan = plan.serve(0..2, &[Nbd]).capacity(capacity_bytes);
         Ok(Self {
             connections: Vec::new(),
             cluster: plan.start()?,
@@ -249,12 +247,12 @@ impl Site {
     }
 
     /// Starts writes at depth 1 through the holder, and lets them run for [`MARGIN`].
-    fn start_writer(&self) -> anyhow::Result<Process> {
+    fn start_writer(&self) -> anyhow::Result<Background> {
         let marker = self.folder.path().join(STARTED);
         std::fs::remove_file(&marker).context("the rounds have left this file")?;
         let disk = self.disk(CHANGING);
         let mut client = disk.client(Workload::SMALL_WRITE, self.size_bytes, WRITER_S);
-        let mut writer = self.folder.spawn("writer", &mut client.command)?;
+        let writer = self.folder.spawn("writer", &mut client.command)?;
         wait_for("the writer to connect", COMMAND_TIMEOUT, || {
             writer.running()?;
             Ok(marker.exists().then_some(()))
@@ -271,8 +269,7 @@ impl Site {
         let writer = self.start_writer()?;
         let result = change()?;
         sleep(MARGIN)?;
-        writer.interrupt()?;
-        let output = self.folder.read("writer.out")?;
+        let output = interrupt(writer)?;
         fio::parse(&output)?;
         let longest_s = fio::longest_write_s(&output).context("fio timed no write")?;
         Ok((longest_s, result))

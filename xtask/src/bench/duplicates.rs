@@ -91,7 +91,7 @@ pub(super) fn run(
 
 fn pair(cluster: &mut Cluster, name: &str, images: [&Path; 2]) -> anyhow::Result<Pair> {
     let first = write(cluster, &format!("{name}-1"), images[0])?;
-    cluster.kill_nodes();
+    cluster.kill_nodes()?;
     cluster.start_nodes()?;
     cluster.await_health()?;
     let second = write(cluster, &format!("{name}-2"), images[1])?;
@@ -133,7 +133,7 @@ fn write(cluster: &Cluster, disk: &str, image: &Path) -> anyhow::Result<Cost> {
 /// The bytes that the nodes' open RPC connections have carried, both ways.
 fn sent_bytes(cluster: &Cluster) -> anyhow::Result<u64> {
     let ends = |port| format!("sport = :{port} or dport = :{port}");
-    let filter = Vec::from_iter(cluster.rpc_ports().iter().copied().map(ends)).join(" or ");
+    let filter = Vec::from_iter(cluster.rpc_ports().map(ends)).join(" or ");
     let mut command = Command::new("ss");
     command.args(["--tcp", "--info", "--numeric", "--no-header", &filter]);
     Ok(received_bytes(&cluster.folder.run(&mut command)?))

@@ -115,7 +115,7 @@ pub(super) fn run(cluster: &mut Cluster, report: &Report) -> anyhow::Result<Eras
 
     let mut degraded = |lost: usize| {
         report.progress(&format!("erasure: reading without {lost} of the nodes"));
-        cluster.kill_last_node();
+        cluster.kill_last_node()?;
         await_answer(cluster, &["status"], |status| {
             let down = (list(status, "nodes").iter()).filter(|node| node["state"] != "up");
             down.count() == lost && list(status, "silent_groups").is_empty()

@@ -113,7 +113,7 @@ pub(super) fn run(
     // A baseline that lacks the option takes any port.
     exporting("--export=127.0.0.1,no_root_squash,insecure")
         .or_else(|_| exporting("--export=127.0.0.1,no_root_squash"))?;
-    let mut client = Client::connect(&cluster.nfs_address(0)?)?;
+    let mut client = Client::connect(&cluster.nfs_address(0))?;
     let root = client.mount(SHARE)?;
     let mut run = Run {
         cluster,
@@ -213,7 +213,7 @@ impl Run<'_> {
             run.settle()?;
             // A holder that has been idle would hand the share over.
             run.client.call(Call::read(file, 0, 1))?;
-            let mut second = Client::connect(&run.cluster.nfs_address(1)?)?;
+            let mut second = Client::connect(&run.cluster.nfs_address(1))?;
             second.call(Call::read(file, 0, 1))?;
             let first = std::mem::replace(&mut run.client, second);
             let rate = run.file_rate(file, workload);

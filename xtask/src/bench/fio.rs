@@ -132,8 +132,8 @@ impl Disk {
         bytes: u64,
     ) -> anyhow::Result<Outcome> {
         let slowest = Duration::from_secs(bytes / workload.bytes / SLOWEST_OPERATIONS_PER_S);
-        let process = folder.spawn("client", &mut self.command(workload, bytes))?;
-        parse(&process.finish(COMMAND_TIMEOUT + slowest)?)
+        let command = &mut self.command(workload, bytes);
+        parse(&folder.run_within(command, COMMAND_TIMEOUT + slowest)?)
     }
 }
 

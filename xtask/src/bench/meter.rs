@@ -75,7 +75,7 @@ pub(super) fn measure(
     servers.reset_peaks()?;
     let (servers_before, helper_before) = (servers.read()?, helper.read()?);
     let children_before = os::children()?;
-    let mut process = folder.spawn("client", &mut client.command)?;
+    let process = folder.spawn("client", &mut client.command)?;
     wait_for("the client to connect", COMMAND_TIMEOUT, || {
         match marker.exists() {
             true => Ok(Some(())),

@@ -97,7 +97,7 @@ pub(super) fn run(
     report: &Report,
 ) -> anyhow::Result<Mirror> {
     ensure!(
-        build.with.is_none() && build.without.is_none() && build.setting.is_none(),
+        build.is_plain(),
         "the scenario mirror takes no --with, --without or --set"
     );
     let mut sites = Sites::start(parent, &build.binary)?;

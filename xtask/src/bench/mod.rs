@@ -51,13 +51,13 @@ use self::cluster::{Build, Cluster};
 use self::dev::DevCluster;
 use self::figures::Role;
 pub(crate) use self::options::Options;
-use self::process::{Folder, Process};
+use self::process::Folder;
 use self::raw::RawFile;
 use self::report::Report;
 use self::rounds::{Plan, System};
 use self::workload::Protocol;
 use crate::repository;
-use crate::run::shown;
+use crate::run::{Background, shown};
 
 pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     let plan = Plan::new(options)?;
@@ -137,44 +137,45 @@ fn builds(options: &Options) -> anyhow::Result<Vec<Build>> {
     let built = repository::target().join(folder).join("hedgerow");
     let binary = options.binary.as_ref().unwrap_or(&built);
     let load_client = load::client_path(options, binary)?;
-    let build = |name: &str, role, binary: &Path, without: Option<&String>| {
+    let build = |name: &str, role, binary: &Path| {
         let found = binary.canonicalize();
         anyhow::Ok(Build {
             name: name.to_owned(),
             role,
             binary: found.with_context(|| format!("the binary {}", binary.display()))?,
-            without: without.cloned(),
             with: None,
-            setting: None,
+            tuning: None,
             load_client: load_client.clone(),
             nodes: options.nodes.into(),
         })
     };
-    let mut builds = vec![build("hedgerow", Role::Subject, binary, None)?];
+    let mut builds = vec![build("hedgerow", Role::Subject, binary)?];
     if let Some(baseline) = &options.baseline {
-        builds.push(build("baseline", Role::Variant, baseline, None)?);
+        builds.push(build("baseline", Role::Variant, baseline)?);
     }
-    for switch in &options.without {
-        let name = format!("without {switch}");
+    let switches = (options.without.iter()).map(|key| {
+        (
+            format!("without {key}"),
+            None,
+            Some((key.clone(), false.into())),
+        )
+    });
+    let settings = (options.set.iter()).map(|(key, number)| {
+        (
+            format!("with {key}={number}"),
+            None,
+            Some((key.clone(), (*number).into())),
+        )
+    });
+    let services =
+        (options.with.iter()).map(|one| (format!("with {one}"), Some(one.clone()), None));
+    for (name, with, tuning) in switches.chain(settings).chain(services) {
         if builds.iter().all(|known| known.name != name) {
-            builds.push(build(&name, Role::Variant, binary, Some(switch))?);
-        }
-    }
-    for setting in &options.set {
-        let name = format!("with {setting}");
-        if builds.iter().all(|known| known.name != name) {
+            let plain = build(&name, Role::Variant, binary)?;
             builds.push(Build {
-                setting: Some(setting.clone()),
-                ..build(&name, Role::Variant, binary, None)?
-            });
-        }
-    }
-    for service in &options.with {
-        let name = format!("with {service}");
-        if builds.iter().all(|known| known.name != name) {
-            builds.push(Build {
-                with: Some(service.clone()),
-                ..build(&name, Role::Variant, binary, None)?
+                with,
+                tuning,
+                ..plain
             });
         }
     }
@@ -196,7 +197,7 @@ fn measure(
         let perf = perf.map(|file| start_perf(&folder, file, &nodes));
         let perf = perf.transpose()?;
         let outcome = rounds::run(&plan, &mut systems, report);
-        let recorded = perf.map_or(Ok(()), Process::interrupt);
+        let recorded = perf.map(process::interrupt).transpose();
         outcome.and(recorded)?;
     }
     for scenario in options.scenarios() {
@@ -257,12 +258,12 @@ fn start_systems(
     Ok(systems)
 }
 
-fn start_perf(folder: &Folder, file: &Path, nodes: &[u32]) -> anyhow::Result<Process> {
+fn start_perf(folder: &Folder, file: &Path, nodes: &[u32]) -> anyhow::Result<Background> {
     let pids: Vec<String> = nodes.iter().map(u32::to_string).collect();
     let mut command = Command::new("perf");
     command.args(["record", "-g", "--freq=999", "--no-buildid-cache"]);
     command.args(["--pid", &pids.join(","), "--output"]);
-    let mut perf = folder.spawn("perf", command.arg(std::path::absolute(file)?))?;
+    let perf = folder.spawn("perf", command.arg(std::path::absolute(file)?))?;
     // It ends at once if the kernel does not allow it.
     process::sleep(Duration::from_secs(1))?;
     perf.running()?;

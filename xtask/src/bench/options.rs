@@ -55,7 +55,7 @@ pub(crate) struct Options {
     pub(super) with: Vec<String>,
     /// Also measure a cluster with this number in [tuning], such as write_log_bytes=33554432; repeatable
     #[arg(long, value_name = "KEY=NUMBER", value_parser = parse_setting)]
-    pub(super) set: Vec<String>,
+    pub(super) set: Vec<(String, u64)>,
     /// The nodes of each Hedgerow cluster. Ceph always has three
     #[arg(long, value_name = "N", default_value_t = 3)]
     #[arg(value_parser = value_parser!(u8).range(3..=32), conflicts_with_all = ["aged", "scenario"])]
@@ -269,13 +269,16 @@ fn is_file(profile: &str) -> bool {
     profile.contains(['.', '/'])
 }
 
-fn parse_setting(text: &str) -> Result<String, String> {
+fn parse_setting(text: &str) -> Result<(String, u64), String> {
     let is_key = |key: &str| {
         key.bytes()
             .all(|one| one.is_ascii_lowercase() || one == b'_')
     };
-    match text.split_once('=') {
-        Some((key, number)) if is_key(key) && number.parse::<u64>().is_ok() => Ok(text.to_owned()),
+    match text
+        .split_once('=')
+        .map(|(key, value)| (key, value.parse()))
+    {
+        Some((key, Ok(number))) if is_key(key) => Ok((key.to_owned(), number)),
         _ => Err("expected a key of [tuning], an equals sign and a whole number".into()),
     }
 }

@@ -148,7 +148,7 @@ fn sustain(
     // fio does not log its last, incomplete interval.
     let mut command = writes(disk, options.overwrite_bytes(), seconds + 2);
     command.args(["--write_iops_log=rate", "--log_avg_msec=1000"]);
-    let (mut client, began) = (folder.spawn("client", &mut command)?, Instant::now());
+    let (client, began) = (folder.spawn("client", &mut command)?, Instant::now());
     let limit = Duration::from_secs(seconds) + COMMAND_TIMEOUT;
     wait_for("the client to end", limit, || {
         meanwhile(began.elapsed(), report)?;

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::cluster::Cluster;
 use super::figures::number;
 use super::fio::{self, Disk};
-use super::process::{sleep, wait_for};
+use super::process::{interrupt, sleep, wait_for};
 use super::report::Report;
 use super::scenarios::{SETTLE_TIMEOUT, settle};
 use super::workload::Workload;
@@ -67,17 +67,15 @@ pub(super) fn run(cluster: &mut Cluster, bytes: u64, report: &Report) -> anyhow:
 
     report.progress("rebuild: beside a client");
     let left = lose_node(cluster, bytes)?;
-    let mut writer = cluster
+    let writer = cluster
         .folder
         .spawn("writer", &mut client(SETTLE_TIMEOUT.as_secs()))?;
     let busy_bytes_per_s = rate(cluster, left, bytes)?;
-    writer.running().context("the client")?;
-    writer.interrupt()?;
     Ok(Rebuild {
         idle_bytes_per_s,
         busy_bytes_per_s,
         baseline_p99_us,
-        busy_p99_us: p99_us(&cluster.folder.read("writer.out")?)?,
+        busy_p99_us: p99_us(&interrupt(writer)?)?,
     })
 }
 

@@ -15,7 +15,7 @@ use super::figures::{Spread, number};
 use super::fio::{self, Disk};
 use super::meter::await_quiet;
 use super::options::Options;
-use super::process::{COMMAND_TIMEOUT, sleep, wait_for};
+use super::process::{COMMAND_TIMEOUT, interrupt, sleep, wait_for};
 use super::report::Report;
 use super::rounds::System as _;
 use super::s3::Gateway;
@@ -269,7 +269,7 @@ impl Run<'_> {
 
     /// The time from the start after `kill -9` to the first read.
     fn restart(&mut self) -> anyhow::Result<f64> {
-        self.cluster.kill_nodes();
+        self.cluster.kill_nodes()?;
         let began = Instant::now();
         self.cluster.start_nodes()?;
         wait_for("the first read", COMMAND_TIMEOUT, || {
@@ -292,16 +292,14 @@ impl Run<'_> {
         let shard = largest.context("the cluster lists no shard")?["shard"].to_string();
         let disk = Disk::nbd(&self.cluster.nbd_url());
         let mut command = disk.verifying_writer(self.rows * SMALL_BYTES);
-        let mut writer = self.cluster.folder.spawn("writer", &mut command)?;
+        let writer = self.cluster.folder.spawn("writer", &mut command)?;
         sleep(QUIET)?;
         let began = Instant::now();
         self.cluster
             .ask_within(&["shard", "split", &shard], SPLIT_TIMEOUT)?;
         let seconds = began.elapsed().as_secs_f64();
         sleep(QUIET)?;
-        writer.running().context("the writer")?;
-        writer.interrupt()?;
-        let output = self.cluster.folder.read("writer.out")?;
+        let output = interrupt(writer)?;
         fio::parse(&output)?;
         let longest = fio::longest_write_s(&output).context("fio timed no write")?;
         Ok((seconds, longest))

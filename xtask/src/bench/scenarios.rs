@@ -225,7 +225,7 @@ fn restart(cluster: &mut Cluster, bytes: u64, report: &Report) -> anyhow::Result
         let pattern = format!("-P {} 0 4k", 1 + round % 255);
         let write = &mut qemu_io(cluster, &format!("write {pattern}"));
         cluster.folder.run(write)?;
-        cluster.kill_nodes();
+        cluster.kill_nodes()?;
         let began = Instant::now();
         cluster.start_nodes()?;
         wait_for("the nodes to listen", COMMAND_TIMEOUT, || {

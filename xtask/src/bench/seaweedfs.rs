@@ -6,17 +6,18 @@ use std::path::Path;
 use super::figures::{Figures, Role, Target};
 use super::meter::measure;
 use super::options::AwaitFlush;
-use super::process::{COMMAND_TIMEOUT, Folder, Process, wait_for};
+use super::process::{COMMAND_TIMEOUT, Folder, wait_for};
 use super::rounds::{Plan, System};
 use super::s3::{BUCKET, Gateway};
 use super::workload::{Protocol, Workload};
+use crate::run::Background;
 use crate::seaweedfs::{ACCESS_KEY, SECRET_KEY, server};
 
 pub(super) const NAME: &str = "seaweedfs";
 
 pub(super) struct SeaweedFs {
     // Fields are dropped in this order: the process ends before its directory goes.
-    process: Process,
+    process: Background,
     folder: Folder,
     gateway: Gateway,
 }
@@ -26,7 +27,7 @@ impl SeaweedFs {
     pub(super) fn start(parent: &Path) -> anyhow::Result<Self> {
         let folder = Folder::create(parent.join(NAME))?;
         let (mut command, port) = server(folder.path(), 1024)?;
-        let mut process = folder.spawn("weed", &mut command)?;
+        let process = folder.spawn("weed", &mut command)?;
         let gateway = Gateway {
             bucket: BUCKET,
             address: format!("127.0.0.1:{port}"),

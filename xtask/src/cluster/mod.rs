@@ -1,4 +1,4 @@
-//! [`Cluster`]: the fixture of all tests that run `hedgerow node` processes.
+//! [`Cluster`]: the fixture of all tests and benchmarks that run `hedgerow node` processes.
 //!
 //! ```ignore
 //! let cluster = Cluster::plan(folder).nodes(4).key_file().serve(0, &[Iscsi, S3]).start()?;
@@ -248,6 +248,13 @@ impl Cluster {
     pub(crate) fn stop(&mut self) -> anyhow::Result<()> {
         let mut started = self.nodes.iter_mut().rev().filter(|node| node.is_started());
         started.try_for_each(Node::terminate)
+    }
+
+    /// `kill -9` of all running nodes at once, so that none has time to react to the end of another.
+    pub(crate) fn kill_all(&mut self) -> anyhow::Result<()> {
+        let started = self.nodes.iter_mut().filter(|node| node.is_started());
+        let killed: anyhow::Result<Vec<_>> = started.map(Node::kill_without_waiting).collect();
+        (killed?.iter_mut()).try_for_each(|process| process.wait(STOP_TIMEOUT).map(drop))
     }
 
     fn first_running(&self) -> usize {

@@ -24,6 +24,10 @@ pub(crate) struct Node {
     pub(crate) arguments: &'static [&'static str],
     /// Shell commands, such as `ulimit`, that run before it starts.
     pub(crate) prologue: Option<String>,
+    /// The value of `--log`.
+    pub(crate) log_level: &'static str,
+    /// Adjusts the command of each start.
+    pub(crate) before_start: fn(&mut Command),
     config: Config,
     account: Option<Account>,
     host: Option<Host>,
@@ -50,6 +54,8 @@ impl Node {
             program: program.to_owned(),
             arguments: &[],
             prologue: None,
+            log_level: "info",
+            before_start: |_| (),
             account,
             host: host.transpose()?,
             log: Log::new(folder, &name)?,
@@ -85,6 +91,10 @@ impl Node {
     /// `HOST:PORT` of one of its gateways.
     pub(crate) fn endpoint(&self, gateway: Gateway) -> String {
         self.config.address(self.port(gateway))
+    }
+
+    pub(crate) fn rpc_port(&self) -> u16 {
+        self.config.rpc_port
     }
 
     pub(crate) fn port(&self, gateway: Gateway) -> u16 {
@@ -144,11 +154,12 @@ impl Node {
             command.args(["-c", &format!("{prologue} && exec \"$@\""), "sh"]);
             command.arg(&self.program);
         }
-        command.args(["--log", "info", "node", "--config"]);
+        command.args(["--log", self.log_level, "node", "--config"]);
         command.arg(&self.config_file).args(self.arguments);
         if let Some(account) = self.account {
             account.run(&mut command);
         }
+        (self.before_start)(&mut command);
         let (name, log) = (&self.name, &mut self.log);
         let mut start = || log.start(name, &mut command);
         self.process = Some(match &self.host {
@@ -211,6 +222,12 @@ impl Node {
     /// `kill -9`.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         self.take_process("SIGKILL")?.kill()
+    }
+
+    /// Sends SIGKILL, and returns the process.
+    pub(super) fn kill_without_waiting(&mut self) -> anyhow::Result<Background> {
+        let mut process = self.take_process("SIGKILL")?;
+        process.kill_without_waiting().map(|()| process)
     }
 
     /// SIGTERM, as service managers do: it ends in time with exit code 0.

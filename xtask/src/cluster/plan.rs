@@ -85,6 +85,13 @@ impl Plan {
         self.configure(nodes, |config| config.serve(gateways))
     }
 
+    /// Sets the capacity of each node's first pool, rounded down to MiB.
+    pub(crate) fn capacity(self, bytes: u64) -> Self {
+        self.configure(.., |config| {
+            config.pools[0].keys["capacity"] = json!(format!("{}MiB", bytes >> 20));
+        })
+    }
+
     /// Gives each node a network namespace with a cable to `switch`.
     pub(crate) fn connect(self, switch: Switch) -> Self {
         self.configure(.., |config| config.connect(switch))
