@@ -7,8 +7,8 @@ use std::time::Duration;
 use hedgerow_env::{AbortOnDrop, Env, Stream, StreamKind};
 use hedgerow_jepsen::history::Value;
 use hedgerow_jepsen::report::serve::Server;
-use hedgerow_jepsen::run::etcd::{EtcdClient, EtcdClients};
 use hedgerow_jepsen::run::{Client as _, Completion, Operation};
+use hedgerow_jepsen_harness::{EtcdClient, EtcdClients};
 use tempfile::TempDir;
 
 use super::tests::env;

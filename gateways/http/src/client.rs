@@ -1,4 +1,5 @@
-//! [`HttpClient`]: HTTP/1.1 connections to one server through [`Env`], with or without TLS.
+//! [`HttpClient`]: HTTP/1.1 connections to one server through [`Env`], with or without TLS. A
+//! program without an [`Env`] opens the stream itself, and calls [`Connection::over`].
 //!
 //! Invariant: an error never quotes a path, a header or a body, which may hold secrets.
 //! Does not: time out, retry, pool connections, follow redirects, or use a proxy.
@@ -54,8 +55,7 @@ impl Transport {
             (Some("https"), None) => return Ok(Self::Tls),
             _ => return Ok(Self::Plain),
         };
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+        let roots = pem_roots(pem);
         match roots.is_empty() {
             true => Err("the certificate authority is not a certificate in PEM".into()),
             false => Ok(Self::TlsWithRoots(roots)),
@@ -125,22 +125,14 @@ impl HttpClient {
             Some(roots) => roots.clone(),
             None => self.env.blocking("system-certificates", system_roots).await,
         };
-        #[expect(
-            deprecated,
-            reason = "ring has no post-quantum key exchange, but builds with a C compiler alone"
-        )]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .expect("ring supports the default versions of TLS");
-        Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into()
+        tls_connector(roots)
     }
 }
 
 /// Carries one request at a time. Dropping it closes it.
 pub struct Connection {
     sender: SendRequest<Full<Bytes>>,
-    _driver: AbortOnDrop,
+    _driver: Option<AbortOnDrop>,
 }
 
 impl Connection {
@@ -148,11 +140,29 @@ impl Connection {
         env: &Env,
         io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     ) -> Result<Self, HttpError> {
+        let (Self { sender, .. }, driver) = Self::over(io).await?;
+        let _driver = Some(env.spawn("http-client", driver).abort_on_drop());
+        Ok(Self { sender, _driver })
+    }
+
+    /// A connection over `io`, and its driver, which the caller must spawn. The driver ends when
+    /// the connection is dropped.
+    ///
+    /// # Errors
+    /// [`HttpError::Exchange`], although no request was sent.
+    pub async fn over(
+        io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) -> Result<(Self, BoxFuture<'static, ()>), HttpError> {
         let (sender, connection) = handshake(TokioIo::new(io)).await?;
         // The request that it carries gets the error.
-        let driver = env.spawn("http-client", async { drop(connection.await) });
-        let _driver = driver.abort_on_drop();
-        Ok(Self { sender, _driver })
+        let driver: BoxFuture<'static, ()> = Box::pin(async { drop(connection.await) });
+        Ok((
+            Self {
+                sender,
+                _driver: None,
+            },
+            driver,
+        ))
     }
 
     /// Waits until it can carry another request; `false` if it has closed.
@@ -198,6 +208,28 @@ impl Connection {
             Ok(connection.sender.send_request(request).await?.status())
         })
     }
+}
+
+/// A TLS client that trusts `roots` and presents no certificate.
+#[must_use]
+pub fn tls_connector(roots: RootCertStore) -> TlsConnector {
+    #[expect(
+        deprecated,
+        reason = "ring has no post-quantum key exchange, but builds with a C compiler alone"
+    )]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions of TLS");
+    Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into()
+}
+
+/// The usable authorities in `pem`, which may be none.
+#[must_use]
+pub fn pem_roots(pem: &str) -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+    roots
 }
 
 /// The system's authorities, or those that `SSL_CERT_FILE` or `SSL_CERT_DIR` names. Blocks.

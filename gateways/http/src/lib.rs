@@ -1,5 +1,5 @@
 //! The HTTP server of the object gateways: connections, TLS, limits on size and time, and metrics.
-//! Also the HTTP [`client`] of backups, Keystone, OpenID Connect and each [`webhook`].
+//! Also the only HTTP [`client`], and on it the delivery to each [`webhook`].
 //!
 //! Invariants: a body that is cut short ends in an error; only time spent waiting for the client
 //! counts against it. The limits are in `limits`.

@@ -5,22 +5,18 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
+use hedgerow_http::client::{Connection, pem_roots, server_name, system_roots, tls_connector};
+use http_body_util::Full;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, IF_MATCH, WARNING};
 use hyper::{Method, Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
@@ -183,12 +179,24 @@ impl Api {
         let stream = timeout(CONNECT_TIMEOUT, connecting).await;
         let stream = stream.context("no connection in time")??;
         stream.set_nodelay(true)?;
-        if !node.is_https {
-            return exchange(stream, request).await;
+        let (mut connection, driver) = if node.is_https {
+            let securing = self.tls.connect(server_name(&node.host)?, stream);
+            Connection::over(securing.await.context("TLS")?).await?
+        } else {
+            Connection::over(stream).await?
+        };
+        tokio::spawn(driver);
+        let line = format!("{} {}", request.method(), request.uri());
+        let (head, body) = connection
+            .send(request, ANSWER_BYTES_MAX)
+            .await?
+            .into_parts();
+        // Such as that a deleted volume cannot be undeleted.
+        for warning in head.headers.get_all(WARNING) {
+            eprintln!("{line}: {}", warning.to_str().unwrap_or_default());
         }
-        let name = ServerName::try_from(node.host.clone())?;
-        let stream = self.tls.connect(name, stream).await.context("TLS")?;
-        exchange(stream, request).await
+        ensure!(body.len() <= ANSWER_BYTES_MAX, "the answer is too long");
+        Ok((head.status, body))
     }
 }
 
@@ -231,29 +239,6 @@ impl Node {
             .body(Full::from(body.unwrap_or_default()))
             .map_err(|error| Kind::Invalid.because(format!("{path}: {error}")))
     }
-}
-
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    request: Request<Full<Bytes>>,
-) -> anyhow::Result<(StatusCode, Bytes)> {
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // It ends when the sender and the response are dropped.
-    tokio::spawn(connection);
-    let line = format!("{} {}", request.method(), request.uri());
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    // Such as that a deleted volume cannot be undeleted.
-    for warning in head.headers.get_all(WARNING) {
-        eprintln!("{line}: {}", warning.to_str().unwrap_or_default());
-    }
-    let body = collect(body).await.map_err(anyhow::Error::msg)?;
-    Ok((head.status, body))
-}
-
-async fn collect(body: hyper::body::Incoming) -> std::result::Result<Bytes, String> {
-    let collected = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-    Ok(collected.map_err(|error| error.to_string())?.to_bytes())
 }
 
 fn read<T: DeserializeOwned>(status: StatusCode, bytes: &[u8]) -> Result<T> {
@@ -319,24 +304,13 @@ async fn read_text(path: &std::path::Path) -> anyhow::Result<String> {
     })
 }
 
-#[expect(
-    deprecated,
-    reason = "ring has no post-quantum key exchange, but builds with a C compiler alone"
-)]
 async fn connector(ca_file: Option<PathBuf>) -> anyhow::Result<TlsConnector> {
-    let mut roots = RootCertStore::empty();
-    if let Some(path) = ca_file {
-        let pem = read_text(&path).await?;
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
-        ensure!(!roots.is_empty(), "{}: no PEM certificate", path.display());
-    } else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots);
-    Ok(Arc::new(config.with_no_client_auth()).into())
+    let Some(path) = ca_file else {
+        return Ok(tls_connector(system_roots()));
+    };
+    let roots = pem_roots(&read_text(&path).await?);
+    ensure!(!roots.is_empty(), "{}: no PEM certificate", path.display());
+    Ok(tls_connector(roots))
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@
 //! It needs the program `etcd` (Debian: `apt-get install etcd-server`). Peers reach one another
 //! through fault proxies, clients go to the members directly.
 
+pub(crate) mod client;
+
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -11,13 +13,13 @@ use std::time::Duration;
 use anyhow::bail;
 use hedgerow_env::{BoxFuture, Env};
 use hedgerow_jepsen::history::Value;
-use hedgerow_jepsen::run::etcd::{EtcdClient, EtcdClients};
 use hedgerow_jepsen::run::workload::WorkloadPlan;
 use hedgerow_jepsen::run::{
     Client, Completion, Fault, Incident, Operation, Struck, Target, TargetError, TestPlan,
     TimedFault, node_name,
 };
 
+use self::client::{EtcdClient, EtcdClients};
 use crate::cluster::{Cluster, IsDefect, may_strike};
 use crate::namespaces::Namespaces;
 use crate::node_process::Start;

@@ -29,6 +29,7 @@ use std::path::Path;
 
 use hedgerow_env::{BoxFuture, Env, Random, WallTime};
 
+pub use etcd::client::{EtcdClient, EtcdClients};
 pub use options::Options;
 pub use run::run;
 

@@ -14,7 +14,6 @@
 mod bounds;
 mod clients;
 mod coverage;
-pub mod etcd;
 pub mod fault_proxy;
 mod faults;
 mod finale;

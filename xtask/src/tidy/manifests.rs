@@ -148,6 +148,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-disk",
             "hedgerow-admin",
             "hedgerow-backup",
+            "hedgerow-http",
             "hedgerow-node",
             "hedgerow-iscsi",
             "hedgerow-jepsen",
@@ -204,7 +205,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-jepsen",
         ],
     ),
-    ("hedgerow-volumes", &["hedgerow-env"]),
+    ("hedgerow-volumes", &["hedgerow-env", "hedgerow-http"]),
     ("xtask", &["hedgerow-env"]),
 ];
 

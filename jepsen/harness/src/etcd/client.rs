@@ -3,17 +3,35 @@
 //!
 //! Each key is one of etcd's; a compare-and-set is a transaction on its value. Reads are etcd's
 //! linearizable ones, unless the test asks for serializable ones, which may be stale.
+//!
+//! Invariant: an error says whether the request may have reached the server.
+//! Does not: time out; the runner puts a deadline on every operation.
 
-mod http;
+use std::error::Error as _;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use hedgerow_env::{BoxFuture, Env};
+use hedgerow_http::client::{Connection, HttpClient, Transport};
+use hedgerow_jepsen::corruption::Corruption;
+use hedgerow_jepsen::history::Value;
+use hedgerow_jepsen::run::{Client, Completion, Operation};
+use http_body_util::Full;
+use hyper::header::{CONTENT_TYPE, HOST};
 use serde_json::{Value as Json, json};
 
-use self::http::{Connection, HttpError};
-use super::target::{Client, Completion, Operation};
-use crate::corruption::Corruption;
-use crate::history::Value;
+/// The largest response body that is read; etcd limits a value to 1.5 MiB.
+const BODY_BYTES_MAX: usize = 8 << 20;
+
+/// Why a request has no result.
+enum Failure {
+    NotSent(String),
+    /// The server may have executed the request.
+    Unknown(String),
+}
+
+fn not_sent(error: impl ToString) -> Failure {
+    Failure::NotSent(error.to_string())
+}
 
 /// How etcd is asked.
 #[derive(Clone)]
@@ -49,26 +67,49 @@ impl EtcdClient {
         }
     }
 
-    async fn post(&mut self, path: &str, body: &Json) -> Result<Json, HttpError> {
+    async fn connect(&self) -> Result<Connection, Failure> {
+        let parts = self.address.rsplit_once(':');
+        let (host, port) = parts.ok_or_else(|| not_sent("the address has no port"))?;
+        let port = port.parse::<u16>().map_err(not_sent)?;
+        let client = HttpClient::new(self.shared.env.clone(), host, Some(port), Transport::Plain);
+        client.connect().await.map_err(not_sent)
+    }
+
+    async fn post(&mut self, path: &str, body: &Json) -> Result<Json, Failure> {
+        let request = hyper::Request::post(path)
+            .header(HOST, &self.address)
+            .header(CONTENT_TYPE, "application/json")
+            .body(Full::from(body.to_string()))
+            .map_err(not_sent)?;
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => Connection::open(&self.shared.env, &self.address).await?,
+            None => self.connect().await?,
         };
-        let answer = connection.post(path, body.to_string()).await?;
+        if !connection.ready().await {
+            return Err(not_sent("the connection has closed"));
+        }
+        let answer = connection.send(request, BODY_BYTES_MAX).await;
+        // hyper's own message names only the stage that failed; the cause is its source.
+        let answer = answer.map_err(|error| match error.source() {
+            Some(source) => Failure::Unknown(format!("{error}: {source}")),
+            None => Failure::Unknown(error.to_string()),
+        })?;
+        if answer.body().len() > BODY_BYTES_MAX {
+            let text = format!("the response is larger than {} MiB", BODY_BYTES_MAX >> 20);
+            return Err(Failure::Unknown(text));
+        }
         self.connection = Some(connection);
-        let json = serde_json::from_slice(&answer.body);
-        let json: Json = json.map_err(|error| HttpError::Unknown(error.to_string()))?;
-        if answer.status != 200 {
+        let json = serde_json::from_slice(answer.body());
+        let json: Json = json.map_err(|error| Failure::Unknown(error.to_string()))?;
+        let status = answer.status().as_u16();
+        if status != 200 {
             let text = reason(&json);
-            return Err(HttpError::Unknown(format!(
-                "status {}: {text}",
-                answer.status
-            )));
+            return Err(Failure::Unknown(format!("status {status}: {text}")));
         }
         Ok(json)
     }
 
-    async fn perform_one(&mut self, operation: &Operation) -> Result<Completion, HttpError> {
+    async fn perform_one(&mut self, operation: &Operation) -> Result<Completion, Failure> {
         let key = format!("jepsen-{}", operation.key.unwrap_or(0));
         let key = BASE64_STANDARD.encode(key);
         let encoded = |value: &Value| BASE64_STANDARD.encode(value.to_string());
@@ -128,12 +169,12 @@ impl Client for EtcdClient {
         Box::pin(async move {
             match self.perform_one(operation).await {
                 Ok(completion) => completion,
-                Err(HttpError::NotSent(text)) => Completion::Fail(text),
+                Err(Failure::NotSent(text)) => Completion::Fail(text),
                 // A read that failed says nothing.
-                Err(HttpError::Unknown(text)) if operation.function == "read" => {
+                Err(Failure::Unknown(text)) if operation.function == "read" => {
                     Completion::Fail(text)
                 }
-                Err(HttpError::Unknown(text)) => Completion::Unknown(text),
+                Err(Failure::Unknown(text)) => Completion::Unknown(text),
             }
         })
     }
