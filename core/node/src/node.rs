@@ -655,7 +655,7 @@ impl Node {
     }
 
     #[cfg(test)]
-    pub(crate) fn pages(&self) -> Option<Arc<hedgerow_pages::raft::PagesHost>> {
+    pub(crate) fn pages(&self) -> Option<Arc<hedgerow_pages::host::PagesHost>> {
         self.0.running.pages()
     }
 

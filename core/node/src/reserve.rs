@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use hedgerow_disk::{Others, Store};
 use hedgerow_env::{DiskError, Env, OpenMode, event};
-use hedgerow_pages::raft::{RESERVE_NAME, RUNS_SUFFIX};
+use hedgerow_pages::repair::RESERVE_NAME;
+use hedgerow_pages::store::RUNS_SUFFIX;
 
 /// Pause between two looks. A state doubles far more slowly than that.
 const LOOK_PAUSE: Duration = Duration::from_secs(5);

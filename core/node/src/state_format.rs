@@ -9,7 +9,7 @@ use std::time::Duration;
 use hedgerow_disk::Store;
 use hedgerow_env::Env;
 use hedgerow_net::Directory;
-use hedgerow_pages::raft::PagesHost;
+use hedgerow_pages::host::PagesHost;
 use hedgerow_protocol::LEVEL_SORTED_RUNS;
 
 /// Pause between two looks at the cluster's level.

@@ -3,22 +3,30 @@
 //! `root/` and `shard/` hold the state machines: pure functions of (command, state). `placement`
 //! holds the placement rules, and `reconcile` plans the moves that restore them.
 //! `service` and the drivers answer requests and keep the cluster's promises in time; they see a
-//! group only through [`GroupReplica`]. `raft/` alone names openraft and redb, and implements
-//! [`GroupReplica`]. `recovery` makes a new cluster of what survives a lost majority.
+//! group only through [`GroupReplica`]. `raft` implements it with openraft, over a `log` and a `store`;
+//! `repair` looks after replicas that cannot run, and `host` starts all replicas of a node.
+//! `recovery` makes a new cluster of what survives a lost majority.
+//!
+//! The modules are layers; ARCHITECTURE.md has their order.
 
 mod fields;
+mod raft_types;
 mod read_graph;
 mod reconcile;
 mod replica;
 mod state;
 
 pub mod drivers;
+pub mod host;
+pub mod log;
 pub mod placement;
 pub mod raft;
 pub mod recovery;
+pub mod repair;
 pub mod root;
 pub mod service;
 pub mod shard;
+pub mod store;
 
 pub use read_graph::ReadGraph;
 pub use replica::{Follower, GroupReplica, Leadership, ProposeError, Proposed, ReadJob};

@@ -68,7 +68,7 @@ pub trait Replicas: Send + Sync {
     }
 }
 
-impl Replicas for crate::raft::PagesHost {
+impl Replicas for crate::host::PagesHost {
     fn replica(&self, group: GroupId) -> Option<Arc<dyn GroupReplica>> {
         Self::replica(self, group)
     }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use hedgerow_env::{GroupId, NodeId};
 use hedgerow_pages::GroupReplica;
-use hedgerow_pages::raft::{Promises, Promotion, ReplicaLife, SnapshotInstall, Steps};
+use hedgerow_pages::log::{Promises, Promotion, ReplicaLife, SnapshotInstall, Steps};
 use hedgerow_protocol::MemberId;
 
 use crate::scenario::{Cluster, Failure};

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex};
 use hedgerow_disk::Incarnation;
 use hedgerow_env::{GroupId, StoreId};
 use hedgerow_hblock::StorePromises;
-use hedgerow_pages::raft::{Promises, ReplicaLife};
+use hedgerow_pages::log::{Promises, ReplicaLife};
 use hedgerow_protocol::MemberId;
 
 use super::damage;

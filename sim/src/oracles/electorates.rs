@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use hedgerow_env::GroupId;
-use hedgerow_pages::raft::Steps;
+use hedgerow_pages::log::Steps;
 
 use crate::scenario::Cluster;
 use crate::world::{Left, NodeIndex};

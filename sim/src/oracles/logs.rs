@@ -11,7 +11,7 @@ use std::collections::btree_map::Entry;
 use std::sync::Mutex;
 
 use hedgerow_env::GroupId;
-use hedgerow_pages::raft::{SeenEntry, Steps};
+use hedgerow_pages::log::{SeenEntry, Steps};
 
 use crate::scenario::{Cluster, Failure};
 use crate::world::Left;

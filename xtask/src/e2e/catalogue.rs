@@ -27,7 +27,8 @@ pub(super) const USUAL: &[Scenario] = &[
         .covers("xtask/src/e2e/nodes.rs xtask/src/e2e/qemu.rs xtask/src/e2e/image.rs"),
     Scenario::new("jepsen-kills", |folder| jepsen::KILLS.tell(folder))
         .claims("blocks stay linearizable while processes die, stop and lose each other")
-        .covers("xtask/src/jepsen/ jepsen/harness/ core/pages/src/raft/ core/proxy/src/log/"),
+        .covers("xtask/src/jepsen/ jepsen/harness/ core/pages/src/raft core/pages/src/store/ \
+             core/pages/src/log/ core/pages/src/repair/ core/pages/src/host/ core/proxy/src/log/"),
     Scenario::new("jepsen-clocks", |folder| jepsen::LIES.tell(folder))
         .claims("blocks stay linearizable while clocks jump and disks lose unsynced writes")
         .covers("xtask/src/jepsen/ core/env/ disk/src/journal/"),
@@ -202,7 +203,8 @@ pub(super) const USUAL: &[Scenario] = &[
         .covers("xtask/src/e2e/s3/ core/node/src/objects/ core/namespace/src/held/"),
     Scenario::new("scrub", scrub::tell)
         .claims("a scrub finds and repairs a flipped byte and damaged metadata, and names a node that it could not check")
-        .covers("xtask/src/e2e/scrub.rs core/hblock/ core/pages/src/raft/s"),
+        .covers("xtask/src/e2e/scrub.rs core/hblock/ core/pages/src/repair/s \
+             core/pages/src/store/"),
     Scenario::new("rot", rot::tell)
         .claims("bits flip beneath every drive of six nodes; after a scrub two are lost, and no data is")
         .covers("xtask/src/e2e/rot.rs xtask/src/cluster/drive.rs core/hblock/ core/erasure/ disk/"),

@@ -25,6 +25,12 @@ struct Stack {
 
 const STACKS: &[Stack] = &[
     Stack {
+        folder: "core/pages/src/",
+        path: &[],
+        modules: "state fields replica read_graph placement reconcile shard root raft_types store
+            log raft repair:Supervisor host:PagesHost recovery service drivers .",
+    },
+    Stack {
         folder: "core/proxy/src/",
         path: &[],
         modules: "error timeouts pieces place blob codecs unit metrics stalls gate cipher:HeldKeys

@@ -6,38 +6,45 @@ use super::{Finding, Tree};
 /// Above this a file holds more than one matter.
 const LONGEST_FILE_LINES: usize = 800;
 
-/// A library that only one folder may know, so that it can be replaced there.
+/// A library that only a few folders may know, so that it can be replaced there.
 pub(super) struct Home {
     pub(super) library: &'static str,
-    pub(super) folder: &'static str,
-    /// The crate that the folder belongs to.
+    pub(super) folders: &'static [&'static str],
+    /// The crate that the folders belong to.
     pub(super) package: &'static str,
 }
 
 pub(super) const HOMES: &[Home] = &[
     Home {
         library: "openraft",
-        folder: "core/pages/src/raft/",
+        folders: &[
+            "core/pages/src/raft_types/",
+            "core/pages/src/store/",
+            "core/pages/src/log/",
+            "core/pages/src/raft/",
+            "core/pages/src/repair/",
+            "core/pages/src/host/",
+        ],
         package: "hedgerow-pages",
     },
     Home {
         library: "openraft_rt",
-        folder: "core/pages/src/raft/",
+        folders: &["core/pages/src/raft_types/", "core/pages/src/host/tests/"],
         package: "hedgerow-pages",
     },
     Home {
         library: "redb",
-        folder: "core/pages/src/raft/",
+        folders: &["core/pages/src/store/", "core/pages/src/host/tests/"],
         package: "hedgerow-pages",
     },
     Home {
         library: "madsim",
-        folder: "sim/",
+        folders: &["sim/"],
         package: "hedgerow-sim",
     },
     Home {
         library: "bincode",
-        folder: "core/protocol/",
+        folders: &["core/protocol/"],
         package: "hedgerow-protocol",
     },
 ];
@@ -47,13 +54,13 @@ pub(super) fn homes(tree: &Tree) -> Vec<Finding> {
     for (path, text) in tree.texts(".rs") {
         let strangers: Vec<&Home> = HOMES
             .iter()
-            .filter(|home| !path.starts_with(home.folder))
+            .filter(|home| !home.folders.iter().any(|folder| path.starts_with(folder)))
             .collect();
         for (number, line) in code_only(text).lines().enumerate() {
             for home in &strangers {
                 if identifiers(line).any(|word| word == home.library) {
-                    let (library, folder) = (home.library, home.folder);
-                    let text = format!("names {library}, which only {folder} may");
+                    let (library, folders) = (home.library, home.folders.join(" and "));
+                    let text = format!("names {library}, which only {folders} may");
                     findings.push(Finding::new(path, number + 1, text));
                 }
             }
@@ -193,12 +200,12 @@ mod tests {
     fn a_library_is_named_in_its_home_alone() {
         let files = [
             (
-                "core/pages/src/raft/log.rs",
-                "//! Log.\nuse openraft::Raft;\n",
+                "core/pages/src/store/views.rs",
+                "//! Views.\nuse openraft::Raft;\nuse redb::Error;\n",
             ),
             (
                 "core/pages/src/shard.rs",
-                "//! Not openraft.\nuse x;\nuse openraft::Raft;\n",
+                "//! Not redb.\nuse x;\nuse redb::Error;\n",
             ),
             (
                 "cli/src/main.rs",
@@ -209,7 +216,8 @@ mod tests {
             found(homes, &files),
             [
                 "cli/src/main.rs:2: names madsim, which only sim/ may",
-                "core/pages/src/shard.rs:3: names openraft, which only core/pages/src/raft/ may",
+                "core/pages/src/shard.rs:3: names redb, which only core/pages/src/store/ and \
+                 core/pages/src/host/tests/ may",
             ]
         );
     }

@@ -1,7 +1,7 @@
 //! The condition of a node whose metadata replicas are damaged.
 
 use hedgerow_net::GroupName;
-use hedgerow_pages::raft::PagesHost;
+use hedgerow_pages::host::PagesHost;
 use hedgerow_protocol::{Condition, ConditionCause, ReplicaHealth};
 
 /// One for all damaged replicas of the node called `name`.

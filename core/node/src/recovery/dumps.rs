@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::{ClusterId, Env, GroupId, Instant, WallTime};
-use hedgerow_pages::raft::{Dump, PagesHost};
+use hedgerow_pages::host::PagesHost;
+use hedgerow_pages::repair::Dump;
 use hedgerow_protocol::{DumpCursor, DumpPage};
 
 /// A dump that nobody has asked for in so long is dropped.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hedgerow_env::{Env, event};
 use hedgerow_hblock::{DiskStore, HBlock};
 use hedgerow_net::{Directory, GroupClient};
-use hedgerow_pages::raft::remove_former_states;
+use hedgerow_pages::repair::remove_former_states;
 
 use super::record::RECORD_KEY;
 use crate::stores::Stores;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use hedgerow_disk::Recovery;
 use hedgerow_env::{ClusterId, Env, StoreId, event};
 use hedgerow_net::GroupClient;
-use hedgerow_pages::raft::Salvage;
 use hedgerow_pages::recovery::{Coordinator, StagedDumps, call};
+use hedgerow_pages::repair::Salvage;
 use hedgerow_protocol::{
     DumpPage, Inventory, NodeRecord, RecoveryAnswer, RecoveryCall, RecoveryPhase, RecoveryRecord,
     RecoveryReply, RecoveryReport, RecoveryRequest, RecoveryRun,

@@ -7,7 +7,7 @@ use hedgerow_disk::superblock::SuperblockError;
 use hedgerow_disk::{Recovery, Store, StoreError, descriptors};
 use hedgerow_env::{Env, HaltReason, NodeId, OpenMode, event};
 use hedgerow_hblock::DiskStore;
-use hedgerow_pages::raft::supersede;
+use hedgerow_pages::repair::supersede;
 use hedgerow_protocol::{
     GroupMember, MemberId, RecoveryPhase, RecoveryRecord, RecoveryReport, decode, encode,
 };

@@ -5,7 +5,7 @@
 
 use hedgerow_protocol::{Envelope as _, decode};
 
-use super::types::{RaftMessage, RaftReply, RaftRequest};
+use crate::raft_types::{RaftMessage, RaftReply, RaftRequest};
 
 /// The words for an encoded request or reply of the Raft service; none for anything else.
 #[must_use]

@@ -22,7 +22,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{TransferLeaderRequest, VoteResponse};
 
 use super::replica::Replica;
-use super::types::{Types, Vote};
+use crate::raft_types::{Types, Vote};
 
 /// Pause before a broken connection is tried again, to learn whether a new one is refused.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(10);
@@ -122,7 +122,7 @@ impl Replica {
     }
 
     /// See [`GroupReplica::check_leader`](crate::GroupReplica::check_leader).
-    pub(super) async fn check_leader(&self) {
+    pub(crate) async fn check_leader(&self) {
         let (before, _alone) = (self.vote(), self.failover.reported.lock().await);
         if self.vote() == before && self.drop_lease_if_gone().await {
             self.quiet.stir(&self.raft);

@@ -1,4 +1,4 @@
-//! What a [`PagesHost`](super::PagesHost) is made of, and what it can report.
+//! What a [`PagesHost`](crate::host::PagesHost) is made of, and what it can report.
 //!
 //! Does not: act.
 
@@ -90,6 +90,26 @@ pub enum HostError {
     /// openraft did not start.
     #[error("raft: {0}")]
     Raft(String),
+}
+
+impl HostError {
+    /// Whether nothing but room was wanting, or a read that failed: try again later.
+    #[must_use]
+    pub fn may_pass(&self) -> bool {
+        self.is_unreadable()
+            || matches!(
+                self,
+                Self::Disk(DiskError::NoSpace { .. }) | Self::State(StateError::NoRoom(_))
+            )
+    }
+
+    pub(crate) fn is_unreadable(&self) -> bool {
+        match self {
+            Self::Disk(DiskError::Device { operation, .. }) => *operation == "read",
+            Self::State(error) => matches!(error, StateError::Unreadable(_)),
+            _ => false,
+        }
+    }
 }
 
 impl From<VerifiedError> for HostError {

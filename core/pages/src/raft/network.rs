@@ -26,10 +26,10 @@ use openraft::raft::{
     TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 
-use super::archive::Archive;
-use super::machine::{SnapshotData, TypedSnapshot};
-use super::spool::Spool;
-use super::types::{LogId, RaftMessage, RaftReply, RaftRequest, Types, Vote};
+use crate::log::archive::Archive;
+use crate::log::machine::{SnapshotData, TypedSnapshot};
+use crate::log::spool::Spool;
+use crate::raft_types::{LogId, RaftMessage, RaftReply, RaftRequest, Types, Vote};
 
 /// Where a member's node listens now; `None` means where its membership entry says.
 pub type Addresses = Arc<dyn Fn(&GroupMember) -> Option<String> + Send + Sync>;
@@ -53,7 +53,7 @@ pub(crate) struct Network {
 
 impl Network {
     /// A spool of this replica, which has no other for the same `purpose`.
-    pub(super) fn spool(&self, purpose: &str) -> Spool {
+    pub(crate) fn spool(&self, purpose: &str) -> Spool {
         let owner = format!("{}-{purpose}", self.group);
         Spool::new(&self.env, &self.directory, &owner)
     }
@@ -61,7 +61,7 @@ impl Network {
 
 /// The client of one replica for another.
 pub(crate) struct Client {
-    pub(super) network: Network,
+    pub(crate) network: Network,
     pub(super) target: GroupMember,
     /// The last entry that the other confirmed in this stream.
     confirmed: Arc<Mutex<Option<LogId>>>,
@@ -141,7 +141,7 @@ impl Client {
             .await
     }
 
-    pub(super) async fn within(
+    pub(crate) async fn within(
         &self,
         action: RPCTypes,
         request: RaftRequest,

@@ -11,7 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::type_config::TypeConfigExt as _;
 
 use super::replica::Replica;
-use super::types::Types;
+use crate::raft_types::Types;
 
 /// After a transfer the group is not offered quiescence for this long: several election time-outs.
 const TRANSFER_AWAKE: Duration = Duration::from_secs(30);
@@ -19,7 +19,7 @@ const TRANSFER_AWAKE: Duration = Duration::from_secs(30);
 impl Replica {
     /// See [`GroupReplica::in_sync`](crate::GroupReplica::in_sync). openraft's own wait for a learner
     /// is no substitute: it goes by the lag at which snapshots are sent, which is unlimited here.
-    pub(super) async fn in_sync(
+    pub(crate) async fn in_sync(
         &self,
         members: &BTreeSet<MemberId>,
         limit: Duration,
@@ -63,7 +63,7 @@ impl Replica {
     }
 
     /// See [`GroupReplica::transfer_leadership`](crate::GroupReplica::transfer_leadership).
-    pub(super) async fn transfer_leadership(&self, to: MemberId) {
+    pub(crate) async fn transfer_leadership(&self, to: MemberId) {
         let until = self.env.now() + TRANSFER_AWAKE;
         self.quiet.hold_off(&self.raft, until);
         // A replica that has stopped has nothing to transfer.

@@ -29,7 +29,8 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::host::HostState;
-use super::replica::{Replica, TypedRaft};
+use super::replica::Replica;
+use crate::log::machine::TypedRaft;
 
 /// A group is idle when nothing happened for so long.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
@@ -87,7 +88,7 @@ impl Quiescence {
     }
 
     #[cfg(test)]
-    pub(super) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         self.state().mode != Mode::Ticks
     }
 

@@ -16,18 +16,18 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{
     ClientWriteError, ForwardToLeader, InitializeError, LinearizableReadError, RaftError,
 };
-use openraft::{ChangeMembers, Raft, ReadPolicy, ServerState};
+use openraft::{ChangeMembers, ReadPolicy, ServerState};
 
 use super::failover::Failover;
-use super::log::Log;
-use super::machine::StateHandle;
 use super::network::Network;
 use super::quiesce::Quiescence;
-use super::steps::Promotion;
-use super::types::{Batch, LogId, Types, Vote};
+use crate::log::archive::Owner;
+use crate::log::machine::{StateHandle, TypedRaft};
+use crate::log::spool::Spool;
+use crate::log::steps::Promotion;
+use crate::log::storage::Log;
+use crate::raft_types::{Batch, LogId, Types, Vote};
 use crate::replica::{Follower, GroupReplica, Leadership, ProposeError, Proposed, ReadJob};
-
-pub(crate) type TypedRaft = Raft<Types, StateHandle>;
 
 /// A running replica.
 pub(crate) struct Replica {
@@ -148,6 +148,28 @@ impl Replica {
         for learner in learners.filter(|learner| voters.contains(learner)) {
             Promotion::leave(&self.env, self.group, learner, index);
         }
+    }
+}
+
+impl Owner for Replica {
+    fn log(&self) -> &Log {
+        &self.log
+    }
+
+    fn state(&self) -> &StateHandle {
+        &self.state
+    }
+
+    fn matched(&self) -> BTreeMap<MemberId, Option<LogId>> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let all = metrics.replication.iter().flatten();
+        let others = all.filter(|(member, _)| **member != self.me.member);
+        others.map(|(member, id)| (*member, *id)).collect()
+    }
+
+    fn spool(&self) -> Spool {
+        self.network.spool("log")
     }
 }
 

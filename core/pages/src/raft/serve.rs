@@ -1,5 +1,4 @@
-//! The Raft service: hands each message to the replica that it names. And the log service: hands
-//! out entries by name, also of a replica that does not run because it waits for some itself, and states (`state_source`).
+//! The Raft service: hands each message to the replica that it names.
 //!
 //! Invariants: a message for another member than the one that runs here is refused, so that neither
 //! a wiped store nor a later replica of the group ever speaks for an earlier one.
@@ -9,23 +8,18 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BoxFuture, Instant, Knob, Phase};
+use hedgerow_env::{BoxFuture, Instant, Phase};
 use hedgerow_net::{Caller, Message, Refusal, RefusalCode, Service};
-use hedgerow_protocol::{
-    CodecError, Envelope as _, LOG_FETCH_ENTRIES_MAX, LogFetch, LogFetched, decode, encode,
-};
+use hedgerow_protocol::{decode, encode};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{SnapshotResponse, VoteResponse};
 use openraft::storage::Snapshot;
 
 use super::host::HostState;
-use super::log::{Log, READ_BYTES_MAX};
-use super::machine::SnapshotData;
 use super::replica::Replica;
-use super::staging::StagingError;
-use super::types::{
-    LogId, RaftMessage, RaftReply, RaftRequest, SnapshotMeta, StateFetch, Types, Vote,
-};
+use crate::log::machine::SnapshotData;
+use crate::raft_types::{LogId, RaftMessage, RaftReply, RaftRequest, SnapshotMeta, Types, Vote};
+use crate::store::staging::StagingError;
 
 /// The service of one node.
 pub(crate) struct RaftService(pub(crate) Weak<HostState>);
@@ -57,63 +51,6 @@ impl Service for RaftService {
             Ok(Message::new(encode(&reply), Bytes::new()))
         })
     }
-}
-
-/// The log stores of one node.
-pub(crate) struct LogService(pub(crate) Weak<HostState>);
-
-impl Service for LogService {
-    fn call(
-        &self,
-        _caller: Caller,
-        request: Message,
-        _deadline: Instant,
-    ) -> BoxFuture<'static, Result<Message, Refusal>> {
-        let host = self.0.clone();
-        Box::pin(async move {
-            let malformed =
-                |error: CodecError| Refusal::new(RefusalCode::Malformed, error.to_string());
-            let host = host.upgrade().ok_or_else(|| stopped("the node stops"))?;
-            if request.head.starts_with(&StateFetch::KIND.to_le_bytes()) {
-                let request = decode(&request.head).map_err(malformed)?;
-                let fetched = host.serve_state(request).await?;
-                return Ok(Message::new(encode(&fetched), Bytes::new()));
-            }
-            let request = decode::<LogFetch>(&request.head).map_err(malformed)?;
-            if request.wanted.len() > LOG_FETCH_ENTRIES_MAX {
-                let text = format!("more than {LOG_FETCH_ENTRIES_MAX} entries");
-                return Err(Refusal::new(RefusalCode::Malformed, text));
-            }
-            let group = request.group;
-            let log = host.log(group).ok_or_else(|| {
-                Refusal::new(RefusalCode::NotHere, format!("no log of {group} here"))
-            })?;
-            let runs = host.running(group).is_some();
-            drop(host);
-            let fetched = fetch(&log, runs, request).await;
-            Ok(Message::new(encode(&fetched), Bytes::new()))
-        })
-    }
-}
-
-async fn fetch(log: &Log, runs: bool, request: LogFetch) -> LogFetched {
-    let mut fetched = LogFetched {
-        held: Vec::new(),
-        complete: true,
-        runs,
-    };
-    let mut bytes = 0;
-    for name in request.wanted {
-        if bytes >= Knob::LogReadBytes.of(READ_BYTES_MAX) {
-            fetched.complete = false;
-            break;
-        }
-        if let Some(payload) = log.payload(&name).await {
-            bytes += payload.len();
-            fetched.held.push((name, payload));
-        }
-    }
-    fetched
 }
 
 fn stopped(error: impl std::fmt::Display) -> Refusal {

@@ -10,19 +10,19 @@ use hedgerow_disk::verified::file_paths;
 use hedgerow_disk::{VerifiedConfig, VerifiedFile};
 use hedgerow_env::{DiskError, Env, GroupId, OpenMode, ReplicaNumber};
 
-use super::host::{HostState, PagesHost};
+use super::host::HostState;
 use super::host_config::HostError;
-use super::runs::sorted_config;
-use super::state_names::RUNS_SUFFIX;
-use super::store::StateStore;
 use crate::state::StateError;
+use crate::store::runs::sorted_config;
+use crate::store::state_names::RUNS_SUFFIX;
+use crate::store::state_store::StateStore;
 
 /// The sorted file of the state whose file of redb is, or would be, at `path`.
-pub(super) fn runs_path(path: &str) -> String {
+pub(crate) fn runs_path(path: &str) -> String {
     format!("{path}{RUNS_SUFFIX}")
 }
 
-pub(super) async fn remove_file(env: &Env, path: &str) -> Result<(), DiskError> {
+pub(crate) async fn remove_file(env: &Env, path: &str) -> Result<(), DiskError> {
     match env.disk().remove(path).await {
         Err(DiskError::NotFound { .. }) => Ok(()),
         removed => removed,
@@ -30,7 +30,7 @@ pub(super) async fn remove_file(env: &Env, path: &str) -> Result<(), DiskError> 
 }
 
 /// Removes the files of redb at `path`. The main one goes last, since it shows that there are any.
-pub(super) async fn remove_btree(env: &Env, path: &str) -> Result<(), DiskError> {
+pub(crate) async fn remove_btree(env: &Env, path: &str) -> Result<(), DiskError> {
     for path in file_paths(path).iter().rev() {
         remove_file(env, path).await?;
     }
@@ -47,7 +47,7 @@ async fn length_of(env: &Env, path: &str) -> Result<Option<u64>, DiskError> {
 }
 
 /// The state at `path` if it is in sorted runs. With `may_create`, a state that does not exist is made so.
-pub(super) async fn open_runs(
+pub(crate) async fn open_runs(
     env: &Env,
     path: &str,
     config: SortedConfig,
@@ -83,11 +83,11 @@ pub(super) async fn open_runs(
 
 impl HostState {
     /// The cache of a state that was granted so many bytes.
-    pub(super) fn cache_bytes(&self, granted_bytes: usize) -> usize {
+    pub(crate) fn cache_bytes(&self, granted_bytes: usize) -> usize {
         self.timing.state_cache_bytes.min(granted_bytes)
     }
 
-    pub(super) fn allows_runs(&self) -> bool {
+    pub(crate) fn allows_runs(&self) -> bool {
         self.allows_runs.load(Ordering::Acquire)
     }
 
@@ -113,13 +113,5 @@ impl HostState {
         let cache = self.cache_bytes(grant.page_cache_bytes(file.len()));
         let open = move || StateStore::open(&env, file, cache, rows)?.within(grant);
         Ok(self.env.blocking("pages-open", open).await?)
-    }
-}
-
-impl PagesHost {
-    /// Keeps new states in sorted runs, and converts the others in the background. Call it once no build
-    /// below feature level 18 can start on these files.
-    pub fn allow_sorted_runs(&self) {
-        self.0.allows_runs.store(true, Ordering::Release);
     }
 }

@@ -9,25 +9,22 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::{Knob, Phase, event};
+use hedgerow_env::{Phase, event};
 use hedgerow_net::CallOptions;
 use hedgerow_protocol::{decode, encode};
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::network::RPCTypes;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
 
-use super::archive::is_large;
-use super::machine::{SnapshotData, TypedSnapshot, bytes_of};
 use super::network::{Client, unexpected};
-use super::spool::Piece;
-use super::store::StateView;
-use super::types::{LogId, RaftReply, RaftRequest, SnapshotMeta, SpooledPairs, Types, Vote};
-use crate::state::{Pair, View};
+use crate::log::archive::is_large;
+use crate::log::machine::{SnapshotData, TypedSnapshot, bytes_of};
+use crate::log::spool::Piece;
+use crate::raft_types::{LogId, RaftReply, RaftRequest, SnapshotMeta, SpooledPairs, Types, Vote};
+use crate::state::Pair;
+use crate::store::chunks::pairs_after;
+use crate::store::state_store::StateView;
 
-/// Bytes of pairs in one chunk of a snapshot, as long as single pairs allow it.
-const CHUNK_BYTES: usize = 256 << 10;
-/// Pairs read from the view at once while a chunk is filled; a partition's may be 100 KiB each.
-const CHUNK_PAIRS: usize = 64;
 /// For one chunk: the receiver writes it to its state.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
 /// For the last step: the receiver makes the whole snapshot durable. It is asked again and again
@@ -282,7 +279,7 @@ impl Client {
             .await
     }
 
-    /// The pairs after `held`, about [`CHUNK_BYTES`] of them.
+    /// The chunk of pairs after `held`.
     async fn next_pairs(&self, source: &Source, held: Option<Vec<u8>>) -> io::Result<Vec<Pair>> {
         let chunks = match source {
             Source::Spooled(chunks) => chunks,
@@ -302,37 +299,4 @@ impl Client {
         let pairs = pairs.map(|(key, value)| (key.to_vec(), value.to_vec()));
         Ok(pairs.collect())
     }
-}
-
-/// Beyond every key: keys of the state are shorter than this and begin with a table kind.
-const AFTER_ALL_KEYS: [u8; 64] = [0xff; 64];
-
-pub(super) fn pairs_after(
-    view: &dyn View,
-    held: Option<Vec<u8>>,
-) -> Result<Vec<Pair>, crate::state::StateError> {
-    let mut from = held.map_or_else(Vec::new, successor);
-    let mut pairs: Vec<Pair> = Vec::new();
-    let mut bytes = 0;
-    loop {
-        let some = view.scan(&from, &AFTER_ALL_KEYS, Knob::RaftChunkPairs.of(CHUNK_PAIRS))?;
-        let finished = some.len() < Knob::RaftChunkPairs.of(CHUNK_PAIRS);
-        for (key, value) in some {
-            bytes += key.len() + value.len();
-            pairs.push((key, value));
-            if bytes >= Knob::RaftChunkBytes.of(CHUNK_BYTES) {
-                return Ok(pairs);
-            }
-        }
-        match pairs.last() {
-            Some((key, _)) if !finished => from = successor(key.clone()),
-            _ => return Ok(pairs),
-        }
-    }
-}
-
-/// The least key above `key`.
-fn successor(mut key: Vec<u8>) -> Vec<u8> {
-    key.push(0);
-    key
 }

@@ -15,7 +15,7 @@ use hedgerow_protocol::{
 
 use super::survivors::{Survivors, call, unexpected};
 use super::{Coordinator, RecoveryError};
-use crate::raft::draft::Draft;
+use crate::repair::draft::Draft;
 use crate::root::recovery::{Founding, Outline, Refounded, refound, remove_placeholders};
 use crate::shard::loss::Missing;
 use crate::shard::recovery::{

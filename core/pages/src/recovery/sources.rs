@@ -12,9 +12,9 @@ use hedgerow_protocol::{
 
 use super::survivors::{Survivors, call, unexpected};
 use super::{Coordinator, RecoveryError, choice};
-use crate::raft::StateFiles;
-use crate::raft::draft::Draft;
-use crate::raft::dump::{next_key, page};
+use crate::repair::StateFiles;
+use crate::repair::draft::Draft;
+use crate::repair::dump::{next_key, page};
 use crate::root::recovery::{Outline, outline};
 use crate::shard::recovery::{Reach, is_copied, reach, reach_key};
 use crate::state::{MemoryState, StateError, Update};
