@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode};
 use hedgerow_env::BoxFuture;
-use hedgerow_protocol::{Encryption, LEVEL_SSE};
+use hedgerow_protocol::{Encryption, LEVEL_SSE, RefusalKind};
 
 use crate::catalog::Item;
 use crate::cipher::{Cipher, key_with_proof};
@@ -91,7 +91,7 @@ async fn of_earlier(
 }
 
 fn is_not_authentic(error: &AdminError) -> bool {
-    error.code == ErrorCode::Forbidden && error.message.contains(NOT_AUTHENTIC)
+    error.case == Some(RefusalKind::NOT_AUTHENTIC)
 }
 
 /// Names the master key that the backup `id` needs in `error`.

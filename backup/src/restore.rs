@@ -139,12 +139,13 @@ async fn plan(reader: &Reader<'_>, client: &AdminClient, request: RestoreRequest
 /// The original's data centres may be the ones that were lost.
 fn with_data_centre_advice(error: BackupError, inherits_data_centres: bool) -> BackupError {
     match error {
-        BackupError::Request(AdminError { code, message })
-            if inherits_data_centres && message.contains("data centre") =>
+        BackupError::Request(mut error)
+            if inherits_data_centres && error.message.contains("data centre") =>
         {
             let advice = "the copy has the original's data centres unless you choose others, or \
                  any (CLI: --data-centres) (REST: data_centres)";
-            AdminError::new(code, format!("{message}; {advice}")).into()
+            error.message = format!("{}; {advice}", error.message);
+            error.into()
         }
         other => other,
     }
@@ -245,8 +246,9 @@ fn with_disk_left(error: BackupError, name: &str, cause: &AdminError) -> BackupE
         _ => format!("; the incomplete disk {name} is left: delete it"),
     };
     match error {
-        BackupError::Request(AdminError { code, message }) => {
-            AdminError::new(code, message + &text).into()
+        BackupError::Request(mut error) => {
+            error.message += &text;
+            error.into()
         }
         BackupError::Damaged(message) => BackupError::Damaged(message + &text),
         other => BackupError::Store(format!("{other}{text}")),

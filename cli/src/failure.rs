@@ -80,7 +80,10 @@ fn report(error: &anyhow::Error, in_json: bool) -> (String, u8) {
 /// `error`, with the same code, followed by `note`: what became of the work that it ended.
 pub(crate) fn with_note(error: anyhow::Error, note: &str) -> anyhow::Error {
     match error.downcast_ref::<AdminError>() {
-        Some(cause) => AdminError::new(cause.code, format!("{}; {note}", cause.message)).into(),
+        Some(cause) => {
+            let message = format!("{}; {note}", cause.message);
+            AdminError { message, ..*cause }.into()
+        }
         None => anyhow::anyhow!("{error:#}; {note}"),
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AdminError, BlockedCommand, ErrorCode, NodeLifecycle};
-use hedgerow_protocol::NodeState;
+use hedgerow_protocol::{NodeState, RefusalKind};
 use serde_json::json;
 
 use crate::client::Session;
@@ -139,7 +139,7 @@ async fn holds_last_copies(
     purge: PurgeFlag,
 ) -> Result<bool, AdminError> {
     match check_removal(session, id, purge).await {
-        Err(error) if error.message.contains("has no live copy elsewhere") => Ok(true),
+        Err(error) if error.case == Some(RefusalKind::LAST_COPY) => Ok(true),
         checked => checked.map(|()| false),
     }
 }

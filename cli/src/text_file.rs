@@ -8,13 +8,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
 use hedgerow_admin::{AdminError, ErrorCode};
+use hedgerow_protocol::RefusalKind;
 
 /// Far above any policy, token or list of credentials.
 const BYTES_MAX: usize = 1 << 20;
 /// What begins the first and the last line of a code block in Markdown.
 const FENCE: &str = "```";
-/// How the cluster's errors about a policy begin.
-const POLICY_REFUSED: &str = "the policy is refused";
 
 /// The text at `path`, or of standard input for `-`, without the white space around it.
 /// Errors call it `what`.
@@ -66,8 +65,9 @@ pub(crate) fn read_policy(path: &Path) -> anyhow::Result<String> {
 /// Adds the name of the policy's file to the cluster's refusal of that policy.
 pub(crate) fn naming_policy(path: Option<PathBuf>) -> impl FnOnce(AdminError) -> AdminError {
     move |mut error| {
-        if let Some((path, cause)) = path.zip(error.message.strip_prefix(POLICY_REFUSED)) {
-            error.message = format!("the policy in {} is refused{cause}", name(&path));
+        if let Some(path) = path.filter(|_| error.case == Some(RefusalKind::WRONG_POLICY)) {
+            let named = format!("the policy in {}", name(&path));
+            error.message = error.message.replacen("the policy", &named, 1);
         }
         error
     }
@@ -166,7 +166,10 @@ mod tests {
                 "{error}"
             );
         }
-        let refusal = AdminError::new(ErrorCode::Invalid, "the policy is refused: no Effect");
+        let refusal = AdminError::refused(
+            RefusalKind::WRONG_POLICY,
+            "the policy is refused: no Effect".into(),
+        );
         let named = naming_policy(Some("p.json".into()))(refusal);
         assert_eq!(named.message, "the policy in p.json is refused: no Effect");
     }

@@ -16,10 +16,10 @@ use serde_json::json;
 pub(crate) use self::blocking::{PurgeFlag, blocked_change};
 pub(crate) use self::deletion::{DeleteFlags, outcome};
 use crate::client::Session;
+use crate::confirm;
 use crate::out::say;
 use crate::render::Column::{Left, Right};
 use crate::render::{self, printable};
-use crate::{confirm, failure};
 
 /// Entries that one sentence names.
 const ENTRIES_NAMED_MAX: usize = 5;
@@ -142,13 +142,7 @@ pub(crate) async fn undelete(
         return Err(AdminError::new(ErrorCode::Invalid, message).into());
     }
     let undeleting = client.undelete(&entry, options.new_name.as_deref());
-    let undeleted = match session.wait("undeleting", undeleting).await {
-        Err(error) if error.code == ErrorCode::Exists && !error.message.contains("--as") => {
-            let note = "choose another name with --as NEW";
-            return Err(failure::with_note(error.into(), note));
-        }
-        undeleted => undeleted?,
-    };
+    let undeleted = session.wait("undeleting", undeleting).await?;
     if session.options.json {
         say!("{}", render::json(&undeleted));
         return Ok(());

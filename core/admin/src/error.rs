@@ -1,6 +1,7 @@
 //! Why an admin request failed, with a code that a program can act on.
 //!
 //! Invariant: a code comes from the node or from the transport, never from the text of a message.
+//! Only `case_in_release_1_0` reads a message, and that release's texts no longer change.
 
 use std::fmt;
 
@@ -50,7 +51,7 @@ pub enum ErrorCode {
 
 impl From<RefusalKind> for ErrorCode {
     fn from(kind: RefusalKind) -> Self {
-        match kind {
+        match kind.general() {
             RefusalKind::NOT_FOUND => Self::NotFound,
             RefusalKind::EXISTS => Self::Exists,
             RefusalKind::IN_USE => Self::InUse,
@@ -75,13 +76,46 @@ pub struct AdminError {
     pub code: ErrorCode,
     /// The cause, for people. It may quote users' text.
     pub message: String,
+    /// The node's kind of refusal, if that says more than the code.
+    pub case: Option<RefusalKind>,
+}
+
+/// A node of 1.0.0 sends only the general kind for these cases.
+fn case_in_release_1_0(kind: RefusalKind, message: &str) -> Option<RefusalKind> {
+    let cases = [
+        (
+            RefusalKind::NOT_AUTHENTIC,
+            "its manifest was changed by somebody without its key",
+        ),
+        (RefusalKind::LAST_COPY, "has no live copy elsewhere"),
+    ];
+    let mut cases = cases.into_iter();
+    let (case, _) = cases.find(|(case, text)| case.general() == kind && message.contains(text))?;
+    Some(case)
 }
 
 impl AdminError {
     /// An error with this code and message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { code, message }
+        Self {
+            code,
+            message,
+            case: None,
+        }
+    }
+
+    /// A node's refusal.
+    #[must_use]
+    pub fn refused(kind: RefusalKind, message: String) -> Self {
+        let case = match kind == kind.general() {
+            true => case_in_release_1_0(kind, &message),
+            false => Some(kind),
+        };
+        Self {
+            case,
+            ..Self::new(kind.into(), message)
+        }
     }
 
     /// A reply that does not fit the request. Nothing is known of what the node did.
@@ -100,5 +134,41 @@ impl fmt::Display for AdminError {
             _ => "",
         };
         write!(formatter, "{prefix}{}", self.message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_case_keeps_its_general_code_whatever_its_text() {
+        for (kind, code) in [
+            (RefusalKind::NOT_AUTHENTIC, ErrorCode::Forbidden),
+            (RefusalKind::LAST_COPY, ErrorCode::Invalid),
+            (RefusalKind::WRONG_POLICY, ErrorCode::Invalid),
+            (RefusalKind::TRASH_QUOTA, ErrorCode::QuotaExceeded),
+        ] {
+            let error = AdminError::refused(kind, "reworded".into());
+            assert_eq!((error.code, error.case), (code, Some(kind)));
+            let general = AdminError::refused(kind.general(), "reworded".into());
+            assert_eq!((general.code, general.case), (code, None));
+        }
+    }
+
+    #[test]
+    fn the_refusals_of_release_1_0_have_their_cases() {
+        let case = |kind, text: &str| AdminError::refused(kind, text.into()).case;
+        let forged = "its manifest was changed by somebody without its key";
+        let last = "n1 holds data of 1 container that has no live copy elsewhere, nor enough";
+        assert_eq!(
+            case(RefusalKind::FORBIDDEN, forged),
+            Some(RefusalKind::NOT_AUTHENTIC)
+        );
+        assert_eq!(
+            case(RefusalKind::INVALID, last),
+            Some(RefusalKind::LAST_COPY)
+        );
+        assert_eq!(case(RefusalKind::NOT_FOUND, last), None);
     }
 }

@@ -93,10 +93,10 @@ impl Failover {
         match response {
             Response::Answer(AdminReply::Working(_)) => return Step::Again,
             Response::Answer(AdminReply::Refused(text)) => {
-                return self.refused(ErrorCode::Refused, text);
+                return self.refused(RefusalKind::OTHER, text);
             }
             Response::Answer(AdminReply::RefusedWithCode { kind, message }) => {
-                return self.refused(kind.into(), message);
+                return self.refused(kind, message);
             }
             Response::Answer(AdminReply::TryAgain(text)) => self.unavailable = Some(text),
             Response::Answer(AdminReply::Unknown(text)) | Response::Unknown(text)
@@ -113,9 +113,9 @@ impl Failover {
         Step::Next
     }
 
-    fn refused(&self, code: ErrorCode, text: String) -> Step {
+    fn refused(&self, kind: RefusalKind, text: String) -> Step {
         let error = match &self.unknown {
-            None => AdminError::new(code, text),
+            None => AdminError::refused(kind, text),
             // The copy that was sent first may be applied after this one was refused.
             Some(first) => {
                 let text = format!("{first}; then it was refused: {text}");

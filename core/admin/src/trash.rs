@@ -7,7 +7,7 @@ use hedgerow_env::{Generation, VirtualDiskId};
 pub use hedgerow_protocol::BlockedCommand;
 use hedgerow_protocol::{
     AdminReply, AdminRequest, BucketRef, BucketRequest, DiskDeletion, Extensions, MemberKind,
-    TenancyRequest, TrashEntry, TrashFilter, TrashId, TrashReply, TrashRequest,
+    RefusalKind, TenancyRequest, TrashEntry, TrashFilter, TrashId, TrashReply, TrashRequest,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -363,8 +363,7 @@ impl AdminClient {
     ) -> Result<Vec<TrashedDisk>, AdminError> {
         // A refusal by the quota itself has the same code, but no purge would lift it.
         let is_quota = matches!(command, BlockedCommand::Provision(_))
-            && error.code == ErrorCode::QuotaExceeded
-            && error.message.contains("--purge");
+            && error.case == Some(RefusalKind::TRASH_QUOTA);
         if error.code != ErrorCode::BlockedByTrash && !is_quota {
             return Err(error);
         }

@@ -39,6 +39,28 @@ impl RefusalKind {
     pub const HELD: Self = Self(11);
     /// Disks in the trash stand in the way: undelete or purge them.
     pub const BLOCKED_BY_TRASH: Self = Self(12);
+    /// A case of [`Self::FORBIDDEN`]: a backup's manifest was not signed with the backup's key.
+    pub const NOT_AUTHENTIC: Self = Self(13);
+    /// A case of [`Self::INVALID`]: the node that is to be removed holds the last copy of some data.
+    pub const LAST_COPY: Self = Self(14);
+    /// A case of [`Self::INVALID`]: the policy document of a bucket or an access key is wrong.
+    pub const WRONG_POLICY: Self = Self(15);
+    /// A case of [`Self::QUOTA_EXCEEDED`]: the request fits the quota, but the tenant's trash is full.
+    pub const TRASH_QUOTA: Self = Self(16);
+
+    /// The first protocol version that knows the cases of a kind.
+    pub const CASES_SINCE_VERSION: u16 = 28;
+
+    /// The kind of which this is a case, or else this kind itself.
+    #[must_use]
+    pub const fn general(self) -> Self {
+        match self {
+            Self::NOT_AUTHENTIC => Self::FORBIDDEN,
+            Self::LAST_COPY | Self::WRONG_POLICY => Self::INVALID,
+            Self::TRASH_QUOTA => Self::QUOTA_EXCEEDED,
+            _ => self,
+        }
+    }
 }
 
 impl From<&RootRefusal> for RefusalKind {
@@ -53,7 +75,7 @@ impl From<&RootRefusal> for RefusalKind {
             RootRefusal::Invalid { .. } => Self::INVALID,
             RootRefusal::Protected { .. } => Self::PROTECTED,
             RootRefusal::FeatureLevel { .. } => Self::NEEDS_UPGRADE,
-            RootRefusal::Coded { kind, .. } => *kind,
+            RootRefusal::Coded { kind, .. } => kind.general(),
             _ => Self::OTHER,
         }
     }

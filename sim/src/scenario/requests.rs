@@ -74,7 +74,7 @@ impl Console {
             | Some(AdminReply::TryAgain(_) | AdminReply::Unknown(_) | AdminReply::Working(_)) => {
                 Answer::Unknown
             }
-            Some(AdminReply::RefusedWithCode { kind, .. }) => Answer::Refused(kind),
+            Some(AdminReply::RefusedWithCode { kind, .. }) => Answer::Refused(kind.general()),
             Some(AdminReply::Refused(_)) => Answer::Refused(RefusalKind::OTHER),
             Some(reply) => Answer::Done(reply),
         }

@@ -19,6 +19,11 @@ impl AdminError {
         Self::Refused(RefusalKind::INVALID, text.to_string())
     }
 
+    pub(crate) fn wrong_policy(error: impl std::fmt::Display) -> Self {
+        let text = format!("the policy is refused: {error}");
+        Self::Refused(RefusalKind::WRONG_POLICY, text)
+    }
+
     pub(crate) fn text(&self) -> &str {
         let (Self::Refused(_, text) | Self::TryAgain(text) | Self::Unknown(text)) = self;
         text
@@ -45,6 +50,9 @@ impl From<RootRefusal> for AdminError {
             ),
             _ => refusal.to_string(),
         };
-        Self::Refused(RefusalKind::from(&refusal), text)
+        match refusal {
+            RootRefusal::Coded { kind, .. } => Self::Refused(kind, text),
+            _ => Self::Refused(RefusalKind::from(&refusal), text),
+        }
     }
 }

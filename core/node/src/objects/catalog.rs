@@ -51,7 +51,7 @@ pub(super) async fn ask_buckets(
 }
 
 fn refused(kind: RefusalKind, message: String) -> ObjectError {
-    match kind {
+    match kind.general() {
         RefusalKind::EXISTS => ObjectError::NameTaken,
         RefusalKind::QUOTA_EXCEEDED => ObjectError::QuotaExceeded(message),
         RefusalKind::CHANGED => ObjectError::Conflict,

@@ -109,7 +109,7 @@ impl Caller {
             .note(format!("{role:?} {request:?}: {reply:?}"));
         let answer = match reply? {
             AdminReply::TryAgain(_) | AdminReply::Unknown(_) => return None,
-            AdminReply::RefusedWithCode { kind, message } => Err((kind, message)),
+            AdminReply::RefusedWithCode { kind, message } => Err((kind.general(), message)),
             AdminReply::Refused(message) => Err((RefusalKind::OTHER, message)),
             reply => Ok(reply),
         };

@@ -66,7 +66,9 @@ fn truncated(text: &str, bytes_max: usize) -> String {
 fn outcome_of(result: &Result<AdminReply, AdminError>) -> (AuditResult, &str) {
     match result {
         Ok(_) => (AuditResult::Done, ""),
-        Err(AdminError::Refused(RefusalKind::FORBIDDEN, text)) => (AuditResult::Forbidden, text),
+        Err(AdminError::Refused(kind, text)) if kind.general() == RefusalKind::FORBIDDEN => {
+            (AuditResult::Forbidden, text)
+        }
         Err(AdminError::Refused(_, text)) => (AuditResult::Refused, text),
         Err(AdminError::TryAgain(text) | AdminError::Unknown(text)) => (AuditResult::Unknown, text),
     }

@@ -48,8 +48,7 @@ fn check(new: &NewAccessKey) -> Result<KeyLimits, AdminError> {
     // By itself first, so that the error says which of the limits is wrong.
     let mut only_policy = KeyLimits::default();
     only_policy.policy.clone_from(&limits.policy);
-    checked_limits(only_policy)
-        .map_err(|error| AdminError::invalid(format!("the policy is refused: {error}")))?;
+    checked_limits(only_policy).map_err(AdminError::wrong_policy)?;
     checked_limits(limits).map_err(|error| AdminError::invalid(error.to_string()))
 }
 

@@ -45,9 +45,7 @@ async fn apply(bucket: &Bucket, change: BucketChange) -> Result<(), AdminError> 
         BucketChange::Policy(Some(text)) => match bucket.set_policy(&text).await {
             Ok(()) => Ok(()),
             Err(SetPolicyError::Bucket(error)) => Err(error.into()),
-            Err(SetPolicyError::Policy(error)) => Err(AdminError::invalid(format!(
-                "the policy is refused: {error}"
-            ))),
+            Err(SetPolicyError::Policy(error)) => Err(AdminError::wrong_policy(error)),
         },
         BucketChange::Policy(None) => Ok(bucket.remove_policy().await?),
         BucketChange::Lifecycle(rules) => Ok(bucket.set_lifecycle(rules).await?),

@@ -126,10 +126,14 @@ impl Mirrors {
                     settings.note_applied(row);
                 }
                 // The next round tries again, and a promotion names the setting.
-                Err(AdminError::Refused(
-                    RefusalKind::QUOTA_EXCEEDED | RefusalKind::INVALID | RefusalKind::NEEDS_UPGRADE,
-                    cause,
-                )) => {
+                Err(AdminError::Refused(kind, cause))
+                    if matches!(
+                        kind.general(),
+                        RefusalKind::QUOTA_EXCEEDED
+                            | RefusalKind::INVALID
+                            | RefusalKind::NEEDS_UPGRADE
+                    ) =>
+                {
                     let (name, key) = (&member.name, row.key);
                     let text = format!("the standby {name} keeps its setting {key}: {cause:?}");
                     event!(self.env, Warn, "node", "{text}");

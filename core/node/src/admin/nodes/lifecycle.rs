@@ -254,7 +254,10 @@ impl Nodes {
             );
             return Err(AdminError::Refused(RefusalKind::BLOCKED_BY_TRASH, text));
         }
-        Err(AdminError::invalid(reason))
+        Err(match lacks_data {
+            true => AdminError::Refused(RefusalKind::LAST_COPY, reason),
+            false => AdminError::invalid(reason),
+        })
     }
 
     /// Reports that cover every container. During a split some may be in no shard's report.

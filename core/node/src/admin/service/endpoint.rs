@@ -335,6 +335,11 @@ impl AdminEndpoint {
                 // An older client could not decode the list.
                 tasks.retain(|task| task.work.since_version() <= caller.version);
             }
+            if let AdminReply::RefusedWithCode { kind, .. } = &mut reply
+                && caller.version < hedgerow_protocol::RefusalKind::CASES_SINCE_VERSION
+            {
+                *kind = kind.general();
+            }
             Ok(Message::new(encode(&reply), Bytes::new()))
         })
     }

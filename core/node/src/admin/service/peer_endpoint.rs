@@ -59,7 +59,9 @@ impl PeerEndpoint {
                 .map_err(|text| Refusal::new(RefusalCode::NotMember, text))?;
             let answer = match admin.answer_peer_call(peer, call, source).await {
                 Ok(answer) => answer,
-                Err(AdminError::Refused(kind, text)) => PeerAnswer::Refused(kind, shortened(text)),
+                Err(AdminError::Refused(kind, text)) => {
+                    PeerAnswer::Refused(kind.general(), shortened(text))
+                }
                 Err(error) => PeerAnswer::TryAgain(shortened(error.text().into())),
             };
             Ok(Message::new(encode(&answer), Bytes::new()))

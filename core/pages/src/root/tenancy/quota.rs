@@ -95,7 +95,7 @@ pub(in crate::root) fn check(
         super::tenant_name(view, tenant)?.unwrap_or_default(),
         ByteCount(u64::try_from(excess).unwrap_or(u64::MAX))
     );
-    Err(refusal(RefusalKind::QUOTA_EXCEEDED, message))
+    Err(refusal(RefusalKind::TRASH_QUOTA, message))
 }
 
 /// As [`check`], for bytes that come out of the trash.
