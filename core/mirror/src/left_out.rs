@@ -4,9 +4,7 @@
 //! never loses a member; a mirror keeps a member to copy.
 
 use hedgerow_env::{VirtualDiskId, WallTime};
-use hedgerow_protocol::{
-    LeftOut, LeftOutMember, MIRROR_WARNING_PREFIX, MemberEntry, MirrorRecord, MirrorRound,
-};
+use hedgerow_protocol::{LeftOut, LeftOutMember, MemberEntry, MirrorRecord, MirrorRound};
 
 use crate::NO_ROOM;
 
@@ -31,8 +29,7 @@ fn has_failed_for(own: &MirrorRecord, duration_ms: u64, now: WallTime) -> bool {
     let mut faults = own.observed.fault.iter();
     own.observed.link_fault.is_none()
         && faults.any(|fault| {
-            !fault.message.starts_with(MIRROR_WARNING_PREFIX)
-                && now.0.saturating_sub(fault.since.0) >= duration_ms
+            fault.warning().is_none() && now.0.saturating_sub(fault.since.0) >= duration_ms
         })
 }
 

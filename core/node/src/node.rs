@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::{Either, select};
 use hedgerow_disk::Recovery;
-use hedgerow_disk::journal::CLOSED;
 use hedgerow_disk::superblock::SuperblockError;
 use hedgerow_env::{
     BoxFuture, ClusterId, Drain, Env, HaltReason, NodeId, Phase, StoreId, VirtualDiskId, event,
@@ -451,7 +450,7 @@ impl Node {
         event!(env, Error, "node", "{error}");
         env.halt(match self.0.stores.system().journal().is_stopped() {
             // Whatever the role says of it: it is the consequence of a store that stopped.
-            Some(stopped) if stopped.reason != CLOSED => {
+            Some(stopped) if !stopped.is_clean => {
                 HaltReason::DiskFailed(format!("{stopped}; {error}"))
             }
             _ => error::of_roles(error),

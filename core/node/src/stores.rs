@@ -19,7 +19,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_disk::journal::CLOSED;
 use hedgerow_disk::superblock::SuperblockError;
 use hedgerow_disk::{Recovery, Store, StoreError};
 use hedgerow_env::mutants::{Mutant, active};
@@ -492,7 +491,7 @@ pub(crate) fn watch(env: &Env, store: &Store) {
     let (own, store) = (env.clone(), store.clone());
     env.spawn("store-watch", async move {
         let stopped = store.stopped().await;
-        if stopped.reason == CLOSED {
+        if stopped.is_clean {
             return;
         }
         let id = store.id();

@@ -216,7 +216,13 @@ impl Shared {
     }
 
     fn stop(&self, reason: String) {
-        let stopped = Stopped { reason };
+        self.stop_with(Stopped {
+            reason,
+            is_clean: false,
+        });
+    }
+
+    fn stop_with(&self, stopped: Stopped) {
         self.stopped
             .lock()
             .expect(UNPOISONED)
@@ -556,12 +562,12 @@ impl Journal {
         self.shared
             .until(|core| core.is_stopped() || core.is_idle())
             .await;
-        self.shared.stop(CLOSED.to_owned());
+        self.shared.stop_with(Stopped {
+            reason: "closed".to_owned(),
+            is_clean: true,
+        });
     }
 }
-
-/// The reason of a clean stop.
-pub const CLOSED: &str = "closed";
 
 /// Allocates one empty segment file.
 async fn create_segment(

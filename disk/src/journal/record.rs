@@ -145,6 +145,8 @@ pub struct DamagedRange {
 pub struct Stopped {
     /// What stopped it.
     pub reason: String,
+    /// It was closed in order, and nothing failed.
+    pub is_clean: bool,
 }
 
 /// Why a record was not appended. Nothing of it is in the journal.
@@ -225,6 +227,7 @@ impl Receipt {
             .expect("nobody panics while holding the reason");
         Err(stopped.clone().unwrap_or_else(|| Stopped {
             reason: "journal was dropped".to_owned(),
+            is_clean: false,
         }))
     }
 }

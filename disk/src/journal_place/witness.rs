@@ -12,7 +12,7 @@ use hedgerow_env::{AbortOnDrop, Instant, event};
 
 use super::Placed;
 use super::binding::Binding;
-use crate::journal::{CLOSED, Journal};
+use crate::journal::Journal;
 use crate::store::{Inner, Store};
 use crate::superblock::{Superblock, SuperblockError};
 
@@ -110,7 +110,7 @@ async fn run(inner: Arc<Inner>) {
 /// Records where a journal that was closed in order has ended.
 pub(crate) async fn close(inner: &Inner) {
     let stopped = inner.journal.is_stopped();
-    if !inner.witness.is_outside() || stopped.is_none_or(|stopped| stopped.reason != CLOSED) {
+    if !inner.witness.is_outside() || stopped.is_none_or(|stopped| !stopped.is_clean) {
         return;
     }
     let reached = inner.journal.reported().0;

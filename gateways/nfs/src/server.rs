@@ -17,11 +17,12 @@ use hedgerow_env::{
 use hedgerow_namespace::files::{Share, ShareService};
 use tokio::sync::Semaphore;
 
-use crate::connection::Connection;
+use crate::connection::{Connection, Ending};
 use crate::dispatch::Dispatcher;
 use crate::portmap::Registration;
 use crate::rpc::Peer;
 use crate::starttls;
+use crate::watchdog::Overdue;
 
 /// The most connections at a time; further ones are closed at once.
 pub const CONNECTIONS_MAX: u32 = 1024;
@@ -280,7 +281,7 @@ impl Service {
         }
         if let Some(reason) = ending.reason() {
             self.dispatcher.metrics.closed(reason);
-            if reason != "idle" {
+            if !matches!(ending, Ending::Overdue(Overdue::Idle)) {
                 self.warn(format_args!("{peer}: connection closed: {ending}"));
             }
         }

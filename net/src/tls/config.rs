@@ -136,7 +136,10 @@ pub(super) fn problem(error: &Error) -> String {
         }
         Error::InvalidCertificate(Bad::Revoked) => "was revoked",
         Error::InvalidCertificate(Bad::Other(other))
-            if other.to_string().contains("CertVersion") =>
+            if matches!(
+                other.0.downcast_ref::<webpki::Error>(),
+                Some(webpki::Error::UnsupportedCertVersion)
+            ) =>
         {
             "is not of X.509 version 3"
         }

@@ -148,6 +148,7 @@ fn translate(error: webpki::Error) -> CertificateError {
         E::UnknownIssuer => CertificateError::UnknownIssuer,
         E::InvalidSignatureForPublicKey => CertificateError::BadSignature,
         E::RequiredEkuNotFoundContext(_) => CertificateError::InvalidPurpose,
+        other @ E::UnsupportedCertVersion => CertificateError::Other(OtherError(Arc::new(other))),
         other => refusal(format!("{other:?}")),
     }
 }

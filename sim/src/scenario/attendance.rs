@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hedgerow_disk::journal::CLOSED;
 use hedgerow_env::Random;
 use hedgerow_node::Node;
 
@@ -40,7 +39,7 @@ pub(super) fn disks_without_store(cluster: &Cluster, node: &Node) -> Vec<DiskInd
         let store = stores.iter().find(|store| store.directory() == directory);
         store.is_some_and(|store| {
             let stopped = store.journal().is_stopped();
-            stopped.is_none_or(|stopped| stopped.reason == CLOSED)
+            stopped.is_none_or(|stopped| stopped.is_clean)
         })
     };
     let disks = cluster.plan().disks();

@@ -4,8 +4,8 @@
 
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{
-    Extensions, MIRROR_WARNING_PREFIX, MirrorFault, MirrorRecord, MirrorReport, MirrorRole,
-    MirrorState, Mirrored, RoundTotals, TAG_MIRRORED, decode,
+    Extensions, MirrorFault, MirrorRecord, MirrorReport, MirrorRole, MirrorState, Mirrored,
+    RoundTotals, TAG_MIRRORED, decode,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -220,7 +220,7 @@ impl Mirror {
 
 /// What keeps failing in this cluster.
 pub(super) fn own_failure(record: &MirrorRecord) -> Option<&MirrorFault> {
-    (record.observed.fault.as_ref()).filter(|it| !it.message.starts_with(MIRROR_WARNING_PREFIX))
+    (record.observed.fault.as_ref()).filter(|it| it.warning().is_none())
 }
 
 /// What keeps failing here, or else at a peer that answers.
@@ -233,17 +233,16 @@ pub(super) fn failure(record: &MirrorRecord) -> Option<String> {
     }
     let observed = &record.observed;
     let peer = (observed.peer.as_ref()).filter(|_| observed.link_fault.is_none())?;
-    let error = (peer.error.as_ref()).filter(|it| !it.starts_with(MIRROR_WARNING_PREFIX))?;
+    let error = (peer.error.as_ref()).filter(|_| peer.warning().is_none())?;
     Some(format!("at {}: {error}", record.peer))
 }
 
 fn warning(record: &MirrorRecord) -> Option<String> {
     let fault = record.observed.fault.as_ref();
-    if let Some(own) = fault.and_then(|it| it.message.strip_prefix(MIRROR_WARNING_PREFIX)) {
+    if let Some(own) = fault.and_then(MirrorFault::warning) {
         return Some(format!("here: {own}"));
     }
-    let error = record.observed.peer.as_ref()?.error.as_ref()?;
-    let text = error.strip_prefix(MIRROR_WARNING_PREFIX)?;
+    let text = record.observed.peer.as_ref()?.warning()?;
     Some(format!("at {}: {text}", record.peer))
 }
 

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_disk::journal::{
-    AppendError, CLOSED, Class, CopyForward, Journal, Position, Receipt, Record, RecoveredRecord,
-    Stopped, StreamTag,
+    AppendError, Class, CopyForward, Journal, Position, Receipt, Record, RecoveredRecord, Stopped,
+    StreamTag,
 };
 use hedgerow_disk::{
     ReadError, Recovery, Store, StoreError, StructureCursor, StructureReport, WriteClass,
@@ -721,7 +721,7 @@ async fn read_units(
 }
 
 fn stopped(stopped: Stopped) -> StoreFault {
-    if stopped.reason == CLOSED {
+    if stopped.is_clean {
         return StoreFault::Closed;
     }
     StoreFault::Stopped {

@@ -13,9 +13,9 @@ use hedgerow_env::{Backoff, BoxFuture, Env, Instant, WallTime, event};
 use hedgerow_mirror::{Duty, PeerAnswer, duty, round_to_resume};
 use hedgerow_protocol::{
     Digest, GROUP_DISKS_MAX, LEVEL_MIRRORS, Liveness, MIRROR_ERROR_BYTES_MAX, MIRROR_POINTS_MAX,
-    MIRROR_WARNING_PREFIX, MIRRORS_MAX, MirrorCommand, MirrorFault, MirrorId, MirrorObservation,
-    MirrorPull, MirrorPulled, MirrorRecord, MirrorStep, MirrorSummary, NewMirror, NodeRecord,
-    NodeReply, NodeRequest, PointId, RefusalKind, Roles, TAG_FOLLOWS_MEMBERS, digest, encode,
+    MIRRORS_MAX, MirrorCommand, MirrorFault, MirrorId, MirrorObservation, MirrorPull, MirrorPulled,
+    MirrorRecord, MirrorStep, MirrorSummary, NewMirror, NodeRecord, NodeReply, NodeRequest,
+    PointId, RefusalKind, Roles, TAG_FOLLOWS_MEMBERS, digest, encode,
 };
 use tokio::sync::{Notify, oneshot};
 
@@ -155,13 +155,17 @@ fn fault(
     message: Option<&str>,
     now: WallTime,
 ) -> Option<MirrorFault> {
+    let mut fault = MirrorFault {
+        since: now,
+        message: printable(message?),
+    };
     // A failure that follows a warning is new.
-    let is_warning = |text: &str| text.starts_with(MIRROR_WARNING_PREFIX);
-    message.map(|message| MirrorFault {
-        since: (before.filter(|before| is_warning(&before.message) == is_warning(message)))
-            .map_or(now, |before| before.since),
-        message: printable(message),
-    })
+    if let Some(before) = before
+        && before.warning().is_some() == fault.warning().is_some()
+    {
+        fault.since = before.since;
+    }
+    Some(fault)
 }
 
 /// The attempts at one mirror's duty.

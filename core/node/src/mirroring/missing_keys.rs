@@ -66,8 +66,8 @@ impl KeyChecks {
                 running: None,
                 // An earlier driver's warning stands until this one knows better.
                 warning: (mirror.observed.fault.as_ref())
-                    .map(|fault| fault.message.clone())
-                    .filter(|text| text.starts_with(MIRROR_WARNING_PREFIX)),
+                    .filter(|fault| fault.warning().is_some())
+                    .map(|fault| fault.message.clone()),
             });
             if let Some(Ok(finding)) = check.running.as_mut().map(oneshot::Receiver::try_recv) {
                 (check.running, check.again_at) = (None, Some(now + RETRY_PAUSE));

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_disk::Store;
-use hedgerow_disk::journal::CLOSED;
 use hedgerow_env::{Env, Instant, NodeId, StoreId, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
@@ -83,7 +82,7 @@ fn is_close(store: &StoreCondition, failure: Option<&String>, used_percent: u8) 
 /// `None` once the store was closed, which is no failure.
 fn condition(store: &Store) -> Option<StoreCondition> {
     let failure = match store.journal().is_stopped() {
-        Some(stopped) if stopped.reason == CLOSED => return None,
+        Some(stopped) if stopped.is_clean => return None,
         Some(stopped) => {
             let end = stopped.reason.floor_char_boundary(REASON_BYTES_MAX);
             Some(stopped.reason[..end].to_owned())

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use hedgerow_disk::descriptors;
-use hedgerow_disk::journal::{CLOSED, DamagedRange, HeaderCopy, RecoveredRecord, StreamTag};
+use hedgerow_disk::journal::{DamagedRange, HeaderCopy, RecoveredRecord, StreamTag};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
     BoxFuture, GroupId, HaltReason, ReplicaNumber, StoreId, event, with_current_env,
@@ -168,7 +168,7 @@ impl PagesHost {
         let (env, journal) = (self.state.env.clone(), self.state.journal.clone());
         self.state.env.spawn("raft-journal", async move {
             let stopped = journal.stopped().await;
-            if stopped.reason != CLOSED {
+            if !stopped.is_clean {
                 env.halt(HaltReason::DiskFailed(stopped.to_string()));
             }
         });

@@ -18,7 +18,8 @@ pub const MIRROR_POINTS_MAX: usize = 32;
 pub const MIRROR_EVERY_MS: std::ops::RangeInclusive<u64> = 1000..=30 * 86_400_000;
 /// Longest text of an error that a mirror's record keeps, in bytes.
 pub const MIRROR_ERROR_BYTES_MAX: usize = 768;
-/// Starts the text of a fault that stops no round. Earlier releases show such a fault as an error.
+/// The tag of a fault that stops no round. It is part of the stored and the sent format, which 1.0.0
+/// reads too, so it never changes. [`MirrorFault::warning`] and [`MirrorSummary::warning`] decode it.
 pub const MIRROR_WARNING_PREFIX: &str = "warning: ";
 /// The option of a mirrored disk, and the field of its [`Lineage`]: the envelope [`Mirrored`].
 pub const TAG_MIRRORED: u16 = 200;
@@ -179,6 +180,22 @@ pub struct MirrorFault {
     pub message: String,
 }
 
+impl MirrorFault {
+    /// Its text, if it stops no round.
+    #[must_use]
+    pub fn warning(&self) -> Option<&str> {
+        self.message.strip_prefix(MIRROR_WARNING_PREFIX)
+    }
+}
+
+impl MirrorSummary {
+    /// The text of its error, if that stops no round.
+    #[must_use]
+    pub fn warning(&self) -> Option<&str> {
+        self.error.as_ref()?.strip_prefix(MIRROR_WARNING_PREFIX)
+    }
+}
+
 /// What this cluster's driver has last found. It is for reports; decisions ask the peer again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorObservation {
@@ -277,9 +294,9 @@ impl MirrorRecord {
     #[must_use]
     pub fn summary(&self) -> MirrorSummary {
         let fault = (self.observed.link_fault.as_ref()).or(self.observed.fault.as_ref());
-        let fault = fault.map(|fault| fault.message.clone());
+        let text = |fault: &MirrorFault| fault.message.clone();
         // A fault that stops the rounds comes before the left-out members, and a warning after.
-        let stop = (fault.clone()).filter(|text| !text.starts_with(MIRROR_WARNING_PREFIX));
+        let stop = fault.filter(|it| it.warning().is_none()).map(text);
         MirrorSummary {
             id: self.id,
             role: self.role,
@@ -291,7 +308,9 @@ impl MirrorRecord {
             contents: self.contents,
             round: self.round.as_ref().map(|round| round.totals),
             last_round: self.last_round,
-            error: stop.or_else(|| self.left_out().causes()).or(fault),
+            error: stop
+                .or_else(|| self.left_out().causes())
+                .or(fault.map(text)),
             extensions: Extensions::default(),
         }
     }
