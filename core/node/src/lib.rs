@@ -17,6 +17,7 @@ mod drives;
 mod error;
 mod forwarding;
 mod gateways;
+mod holding;
 mod inspector;
 mod marker;
 mod metrics;

@@ -33,8 +33,9 @@ use crate::drives::Drives;
 use crate::error::{self, NodeError, RolesError};
 use crate::forwarding::Forwarding;
 use crate::gateways;
+use crate::holding::Visits;
 use crate::metrics::{self, StatusCache};
-use crate::objects::{self, Objects, Visits};
+use crate::objects::{self, BucketVisitor, Objects};
 use crate::pair::Pair;
 use crate::pools;
 use crate::recovery::dumps::Dumps;
@@ -46,7 +47,7 @@ use crate::reserve;
 use crate::roles::Running;
 use crate::rollback::exchange;
 use crate::service::{NodeEndpoint, NodeService};
-use crate::shares::ShareVisits;
+use crate::shares::ShareVisitor;
 use crate::start;
 use crate::stores::Stores;
 use crate::watch;
@@ -267,9 +268,11 @@ impl Node {
     fn spawn_refreshers(&self) {
         let inner = &self.0;
         let (admin_state, root) = (Arc::clone(&inner.admin_state), inner.running.root_finder());
-        let visits = Visits::new(&inner.objects, inner.groups.clone(), Arc::clone(&root));
-        let (env, admin) = (inner.env.clone(), Arc::clone(&admin_state));
-        let shares = ShareVisits::new(env, admin, Arc::clone(&root));
+        let buckets = BucketVisitor::new(&inner.objects, inner.groups.clone());
+        let visits = Arc::new(Visits::new(&inner.env, Arc::clone(&root), buckets));
+        let admin = Arc::clone(&admin_state);
+        let shares = ShareVisitor::new(admin);
+        let shares = Arc::new(Visits::new(&inner.env, Arc::clone(&root), shares));
         let scheduler = Scheduler::new(inner.env.clone(), admin_state, root);
         let fresh = refresh::keep_fresh(
             inner.env.clone(),

@@ -18,9 +18,8 @@ use hedgerow_protocol::{
 
 use crate::admin::Scheduler;
 use crate::control::RootReplica;
-use crate::objects::Visits;
+use crate::holding::Visits;
 use crate::roles::Running;
-use crate::shares::ShareVisits;
 
 /// How stale the directory may be; nothing's safety depends on it.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -35,7 +34,7 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 const CHILDREN: usize = 8;
 
 /// What the root's leader does beside its group's work.
-type Duties = (Arc<Scheduler>, Arc<Visits>, Arc<ShareVisits>);
+type Duties = (Arc<Scheduler>, Arc<Visits>, Arc<Visits>);
 
 /// The parent of `own`. `None` for a root member, and for a node that is not recorded as up.
 fn parent_of(own: NodeId, view: &ClusterView, root: &GroupRecord) -> Option<NodeId> {

@@ -28,6 +28,7 @@ mod guards;
 mod handover;
 mod history;
 mod holders;
+mod holding;
 mod known_damage;
 mod lifecycle;
 mod logins;

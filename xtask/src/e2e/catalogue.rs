@@ -141,7 +141,8 @@ pub(super) const USUAL: &[Scenario] = &[
              core/proxy/src/volumes/claim"),
     Scenario::new("nfs", nfs::tell)
         .claims("libnfs and qemu keep files in a share through kill -9, snapshots, a clone and a backup")
-        .covers("xtask/src/e2e/nfs/ gateways/nfs/ core/namespace/src/files/ core/node/src/shares/"),
+        .covers("xtask/src/e2e/nfs/ gateways/nfs/ core/namespace/src/files/ core/node/src/shares/ \
+             core/node/src/holding/"),
     Scenario::new("closed", closed::tell)
         .claims("with no option set, only admitted hosts get in, and NFS trusts neither root nor any port")
         .covers("xtask/src/e2e/closed.rs core/node/src/admin/disks/ core/node/src/shares/ \
@@ -200,7 +201,8 @@ pub(super) const USUAL: &[Scenario] = &[
              docs/operations/encryption.md"),
     Scenario::new("s3-failover", s3::failover::tell)
         .claims("restic backs a tree up while the bucket's holder is killed, and restores it equal")
-        .covers("xtask/src/e2e/s3/ core/node/src/objects/ core/namespace/src/held/"),
+        .covers("xtask/src/e2e/s3/ core/node/src/objects/ core/node/src/holding/ \
+             core/namespace/src/held/"),
     Scenario::new("scrub", scrub::tell)
         .claims("a scrub finds and repairs a flipped byte and damaged metadata, and names a node that it could not check")
         .covers("xtask/src/e2e/scrub.rs core/hblock/ core/pages/src/repair/s \

@@ -1,8 +1,8 @@
 //! Objects at a node: finding buckets, holding them, and passing requests on to their holders.
 //!
 //! `router` gets a request to its holder, `peers` and `endpoint` carry it between nodes.
-//! `holder` attaches buckets, `holding` serves one
-//! and releases it, `ledger` reports on it to the root, and `reservation` decides what it reserves.
+//! `holder` attaches buckets, `holding` serves one during its life in [`crate::holding`],
+//! `ledger` reports on it to the root, and `reservation` decides what it reserves.
 //! `catalog` has the names, keys and accounts behind `cache`, and `visits` is the root leader's duty.
 //! `container_names` finds Swift containers. `events` connects held buckets to their destinations.
 //! `timing` tells a gateway where its request's time went at the holder.
@@ -44,18 +44,24 @@ use hedgerow_proxy::{Gate, GatewayMeter};
 use self::catalog::Catalog;
 use self::events::{Destinations, Webhooks};
 use self::holder::Holder;
-pub(crate) use self::holder::any_proxy;
 pub(crate) use self::holding::{IF_QUIET, QUIET_TIME};
 use self::peers::Peers;
 use self::router::Router;
-pub(crate) use self::visits::Visits;
+pub(crate) use self::visits::BucketVisitor;
 use crate::control::ControlSlot;
+use crate::holding::{Names, ROOT_TIMEOUT, root_failure};
 use crate::roles::Running;
 
 /// How long a request is repeated. A dead holder's lease and a root election end within it.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
-/// One request to the root; an election ends within it.
-const ROOT_TIMEOUT: Duration = Duration::from_secs(5);
+
+const NAMES: Names = Names {
+    component: "objects",
+    holding_task: "bucket-holding",
+    release_task: "bucket-release",
+    rounds_task: "bucket-visits",
+    visit_task: "bucket-visit",
+};
 
 type Served = Result<(ObjectReply, Bytes), ObjectError>;
 type Answer<T> = BoxFuture<'static, Result<T, ObjectError>>;
@@ -85,7 +91,7 @@ fn unavailable(reason: impl ToString) -> ObjectError {
 }
 
 fn root_unavailable(error: &GroupError) -> ObjectError {
-    unavailable(format!("{error}; is a majority of the nodes up?"))
+    unavailable(root_failure(error))
 }
 
 /// What a node is made of, as far as objects need it.
@@ -157,7 +163,7 @@ impl Objects {
 
     /// Settles and releases the buckets that are held here, within a bounded time.
     pub(crate) async fn shutdown(&self) {
-        self.holder.shutdown().await;
+        self.holder.held.shutdown().await;
     }
 }
 

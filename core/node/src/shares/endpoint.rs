@@ -100,7 +100,7 @@ impl ShareEndpoint {
             (self.holder.upgrade().zip(self.gateway.upgrade())).ok_or_else(not_here)?;
         match request {
             ShareForward::Probe(disk) => {
-                let holding = holder.holding(disk).filter(|it| it.is_serving_clients());
+                let holding = holder.held.get(disk).filter(|it| it.is_serving_clients());
                 let files = holding
                     .and_then(|it| it.for_client())
                     .ok_or_else(not_here)?;
@@ -113,7 +113,7 @@ impl ShareEndpoint {
                 fence,
                 head,
             } => {
-                let holding = holder.holding(disk).ok_or_else(not_here)?;
+                let holding = holder.held.get(disk).ok_or_else(not_here)?;
                 let running = holding.senders.begin(sender, (nonce, fence)).await?;
                 let files = holding.for_client();
                 let files =

@@ -1,17 +1,13 @@
 //! [`Holding`]: one share at its holder, from its attachment to its release.
 //!
 //! Invariants: the root knows that the share is not settled before its file system writes anything;
-//! an attachment serves either the steps of a restore or files, as the root said after the attach;
-//! once the holding closes it admits nothing, and its attachment is never used by another.
+//! an attachment serves either the steps of a restore or files, as the root said after the attach.
 
-use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::select;
-use hedgerow_env::{Env, Instant, event};
 use hedgerow_namespace::files::{
     FileCaches, FileCounters, FileError, FileSystem, ForwardedService,
 };
@@ -20,49 +16,30 @@ use hedgerow_protocol::{
     RootRefusal, ShareCommand, ShareQuery, ShareReport, ShareUsage,
 };
 use hedgerow_proxy::{Proxy, Traffic, VirtualDisk};
-use tokio::sync::Notify;
 
 use super::endpoint::Senders;
-use super::holder::look_up;
+use super::holder::{Miss, look_up};
 use super::host::Host;
 use super::listing::Known;
-use super::{ROOT_TIMEOUT, restore, root_unavailable, unavailable};
+use super::{NAMES, restore, root_unavailable, unavailable};
+use crate::holding::{HELD_MAX, Held, Life, Names, RELEASE_TIMEOUT, ROOT_TIMEOUT};
 
 /// A holder gives a share up to whoever asks, once it has had no request for this long.
 pub(super) const YIELD_TIME: Duration = Duration::from_secs(2);
 /// Another gateway forwards to a holder that has had a request within this time, and otherwise asks
 /// for the share.
 const FORWARD_TIME: Duration = Duration::from_secs(10);
-/// Usage is reported this often while it changes.
-const TICK: Duration = Duration::from_secs(2);
-/// A share stays attached this long after its last request, and so keeps its caches.
-const IDLE_TIME: Duration = Duration::from_secs(30);
-/// How long settling, and then detaching, may take. A later visit does what is left.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Pause before a report is repeated under the generation that follows a snapshot.
 const GENERATION_PAUSE: Duration = Duration::from_millis(20);
 
-#[derive(Default)]
-struct State {
-    /// When a client or a restore last asked for it. `None` if there were only visits.
-    used: Option<Instant>,
-    is_closed: bool,
-    is_deleted: bool,
-    has_ended: bool,
-}
-
 pub(super) struct Holding {
-    env: Env,
-    proxy: Proxy,
-    disk: VirtualDisk,
+    pub(super) life: Life<()>,
     host: Arc<Host>,
     /// `None` during a restore.
     files: Option<FileSystem>,
     reporter: Reporter,
     pub(super) senders: Arc<Senders>,
-    state: Mutex<State>,
-    /// Rung when it closes and when it ends.
-    changed: Notify,
+    is_deleted: AtomicBool,
 }
 
 /// Tells the root of one attachment's usage.
@@ -126,11 +103,11 @@ fn usage_of(files: &FileSystem) -> Option<ShareUsage> {
 impl Holding {
     /// Begins to serve a share that has just been attached.
     pub(super) async fn start(
-        proxy: &Proxy,
-        disk: &VirtualDisk,
+        life: Life<()>,
         traffic: Arc<Traffic>,
-        caches: &FileCaches,
-    ) -> Result<Arc<Self>, FileError> {
+        caches: FileCaches,
+    ) -> Result<Self, FileError> {
+        let (proxy, disk) = (&life.proxy, &life.disk);
         // After the attach: if the restore has not finished now, no file system has ever run.
         let (entry, _) = look_up(proxy, disk.id(), &disk.record().name).await?;
         let shape = entry.options.share().ok_or(FileError::Stale)?;
@@ -142,68 +119,39 @@ impl Holding {
             disk: disk.clone(),
             sequence: AtomicU64::new(0),
         };
-        let (env, is_read_only) = (proxy.env().clone(), entry.options.is_read_only());
+        let is_read_only = entry.options.is_read_only();
         if is_read_only {
             disk.set_read_only();
         }
         let mut files = None;
         if !shape.is_restoring {
             reporter.report(reporter.recorded().await?, false).await?;
-            let (env, disk, host) = (env.clone(), disk.clone(), Arc::clone(&host));
-            files = Some(FileSystem::start(env, disk, is_read_only, host, caches));
+            let (env, disk, host) = (life.env.clone(), disk.clone(), Arc::clone(&host));
+            files = Some(FileSystem::start(env, disk, is_read_only, host, &caches));
         }
-        Ok(Arc::new(Self {
-            env,
-            proxy: proxy.clone(),
-            disk: disk.clone(),
+        Ok(Self {
+            life,
             host,
             files,
             reporter,
             senders: Arc::default(),
-            state: Mutex::default(),
-            changed: Notify::new(),
-        }))
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no panic under this lock")
-    }
-
-    async fn wait_for(&self, holds: impl Fn(&State) -> bool) {
-        loop {
-            let changed = self.changed.notified();
-            if holds(&self.state()) {
-                return;
-            }
-            changed.await;
-        }
-    }
-
-    pub(super) fn disk(&self) -> &VirtualDisk {
-        &self.disk
+            is_deleted: AtomicBool::new(false),
+        })
     }
 
     pub(super) fn counters(&self) -> Option<FileCounters> {
         self.files.as_ref().map(FileSystem::counters)
     }
 
-    pub(super) fn used(&self) -> Option<Instant> {
-        self.state().used
-    }
-
     pub(super) fn has_had_clients(&self) -> bool {
-        self.files.is_some() && self.used().is_some()
+        self.files.is_some() && self.life.used().is_some()
     }
 
     /// Whether clients have used it lately, or have state in it.
     pub(super) fn is_serving_clients(&self) -> bool {
         let is_kept = self.files.as_ref().is_some_and(FileSystem::is_in_use);
-        (self.used()).is_some_and(|used| is_kept || self.env.now().since(used) < FORWARD_TIME)
-    }
-
-    /// Whether clients have used it, and it may still exist.
-    pub(super) fn has_figures(&self) -> bool {
-        self.has_had_clients() && !self.state().is_deleted
+        (self.life.used())
+            .is_some_and(|used| is_kept || self.life.env.now().since(used) < FORWARD_TIME)
     }
 
     pub(super) fn follow(&self, known: &Known) {
@@ -213,11 +161,11 @@ impl Holding {
 
     /// Counts a request; false once it is closed.
     fn enter(&self) -> bool {
-        let mut state = self.state();
-        if !state.is_closed {
-            state.used = Some(self.env.now());
+        let mut state = self.life.state();
+        if !state.is_closed() {
+            state.used = Some(self.life.env.now());
         }
-        !state.is_closed
+        !state.is_closed()
     }
 
     /// Its file system, for one request of a client.
@@ -241,7 +189,7 @@ impl Holding {
         let Some(files) = &self.files else {
             return HolderReply::Refused("it is being restored".into());
         };
-        match super::locks::list(&self.env, files, gateway).await {
+        match super::locks::list(&self.life.env, files, gateway).await {
             Ok(locks) => HolderReply::Locks(locks),
             Err(error) => HolderReply::TryAgain(error.to_string()),
         }
@@ -254,89 +202,48 @@ impl Holding {
         if !self.enter() {
             return HolderReply::TryAgain("it is being released".into());
         }
-        restore::apply(&self.disk, step, data).await
-    }
-
-    pub(super) fn is_closed(&self) -> bool {
-        self.state().is_closed
-    }
-
-    /// Admits no more requests, and has the share released.
-    pub(super) fn close(&self) {
-        self.state().is_closed = true;
-        self.changed.notify_waiters();
+        restore::apply(&self.life.disk, step, data).await
     }
 
     /// Closes it unless clients are using it; returns whether it is closed. Whoever asks for a share
     /// that is attached for its restore knows that to have finished, or deletes the share.
     pub(super) fn close_if_unused(&self) -> bool {
         let is_kept = self.files.as_ref().is_some_and(FileSystem::is_in_use);
-        let mut state = self.state();
-        let used = state.used.filter(|_| self.files.is_some());
-        if !is_kept && used.is_none_or(|used| self.env.now().since(used) >= YIELD_TIME) {
-            state.is_closed = true;
-            self.changed.notify_waiters();
-        }
-        state.is_closed
+        self.life.close_if(|state| {
+            let used = state.used.filter(|_| self.files.is_some());
+            !is_kept && used.is_none_or(|used| self.life.env.now().since(used) >= YIELD_TIME)
+        })
     }
 
     /// The root no longer has the share: ends its attachment.
     pub(super) fn note_deleted(&self) {
-        self.state().is_deleted = true;
-        self.disk.detached();
+        self.is_deleted.store(true, Ordering::SeqCst);
+        self.life.disk.detached();
+    }
+}
+
+impl Held for Holding {
+    const NAMES: Names = NAMES;
+    type State = ();
+    type Error = FileError;
+    type Miss = Miss;
+
+    fn life(&self) -> &Life<()> {
+        &self.life
     }
 
-    pub(super) fn end(&self) {
-        self.state().has_ended = true;
-        self.changed.notify_waiters();
+    /// Closes the unused share that was used longest ago.
+    fn make_room(mut held: Vec<Arc<Self>>) -> Miss {
+        held.sort_by_key(|holding| holding.life.used());
+        let _one_or_none = held.iter().any(|holding| holding.close_if_unused());
+        Miss::NotYet(format!("a node holds at most {HELD_MAX} shares"))
     }
 
-    pub(super) async fn ended(&self) {
-        self.wait_for(|state| state.has_ended).await;
-    }
-
-    /// Keeps the share until it is idle, closed or lost. The attachment has ended when this returns;
-    /// the result is whether the root has confirmed that.
-    pub(super) async fn run(&self) -> bool {
-        {
-            let closed = pin!(self.wait_for(|state| state.is_closed));
-            let (lost, tending) = (pin!(self.disk.lost()), pin!(self.tend()));
-            select(select(lost, closed), tending).await;
-        }
-        self.close();
-        if self.disk.is_lost() {
-            return false;
-        }
-        if let Some(files) = &self.files
-            && let Err(error) = self.settle(files).await
-        {
-            let name = &self.disk.record().name;
-            event!(self.env, Info, "shares", "{name}: not settled: {error}");
-        }
-        let detached = self.proxy.detach(&self.disk);
-        let detached = self.env.timeout(RELEASE_TIMEOUT, detached).await;
-        self.disk.lose("it was not released in time");
-        matches!(detached, Ok(Ok(())))
-    }
-
-    async fn settle(&self, files: &FileSystem) -> Result<(), FileError> {
-        // Afterwards it is idle whatever it has left to free.
-        let is_settled = files.is_idle();
-        let settled = self.env.timeout(RELEASE_TIMEOUT, files.settle()).await;
-        settled.map_err(unavailable)??;
-        match usage_of(files) {
-            Some(usage) => self.reporter.report(usage, is_settled).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Reports the usage. Returns when the share is to be released.
+    /// Reports the usage while it changes.
     async fn tend(&self) {
         let mut reported = None;
         loop {
-            self.env.sleep(TICK).await;
-            let is_old = |used| self.env.now().since(used) >= IDLE_TIME;
-            let is_unused = self.used().is_none_or(is_old);
+            let is_unused = self.life.tick().await;
             let Some(files) = &self.files else {
                 match is_unused {
                     true => return,
@@ -354,5 +261,23 @@ impl Holding {
                 }
             }
         }
+    }
+
+    async fn settle(&self) -> Result<(), FileError> {
+        let Some(files) = &self.files else {
+            return Ok(());
+        };
+        // Afterwards it is idle whatever it has left to free.
+        let is_settled = files.is_idle();
+        let settled = self.life.env.timeout(RELEASE_TIMEOUT, files.settle()).await;
+        settled.map_err(unavailable)??;
+        match usage_of(files) {
+            Some(usage) => self.reporter.report(usage, is_settled).await,
+            None => Ok(()),
+        }
+    }
+
+    fn has_figures(&self) -> bool {
+        self.has_had_clients() && !self.is_deleted.load(Ordering::SeqCst)
     }
 }
