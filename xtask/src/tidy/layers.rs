@@ -1,4 +1,4 @@
-//! The rule that the proxy and the admin service are layers (ARCHITECTURE.md). Outside tests:
+//! The rule that the modules of each folder in [`STACKS`] are layers (ARCHITECTURE.md). Outside tests:
 //!
 //! 1. Every module is listed, and names only itself and the modules before it.
 //! 2. A type's inherent `impl` blocks are in the module that declares it.
