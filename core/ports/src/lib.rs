@@ -5,6 +5,7 @@
 mod block;
 mod catalog;
 mod claim;
+pub mod memory;
 mod peer;
 mod sharing;
 

@@ -8,8 +8,9 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use hedgerow_iscsi::memory::{MemoryCatalog, MemoryDisk, MemoryPorts};
+use hedgerow_iscsi::memory::MemoryCatalog;
 use hedgerow_iscsi::{ChapAccount, ChapCredentials, Geometry, IscsiServer, target_name};
+use hedgerow_ports::memory::{MemoryDisk, MemoryPorts};
 
 mod host;
 

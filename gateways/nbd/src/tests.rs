@@ -12,7 +12,7 @@ use bytes::Bytes;
 use hedgerow_env::{Env, StreamKind, StreamWriter, Tuning};
 use hedgerow_net::testing::MemoryNetwork;
 
-use self::device::{Catalog, Disk};
+use self::device::Disk;
 use crate::NbdServer;
 use crate::client::{Answer, Client, Command};
 use crate::input::Input;
@@ -36,7 +36,7 @@ impl Stage {
         tuning.memory_bytes = memory_bytes;
         let env = MemoryNetwork::default().env().with_tuning(tuning);
         let disk = Disk::new(&env, block_bytes, block_count);
-        let catalog = Arc::new(Catalog(Arc::clone(&disk)));
+        let catalog = Arc::clone(&disk);
         let server = NbdServer::start(&env, ADDRESS, catalog).await.unwrap();
         Self { env, server, disk }
     }

@@ -4,75 +4,26 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 use hedgerow_iscsi::initiator::{Command, CommandError, InitiatorConfig, InitiatorSession};
 use hedgerow_iscsi::memory::MemoryCatalog;
-use hedgerow_iscsi::{BlockDevice, BlockError, Geometry, IscsiServer, OperationTag};
+use hedgerow_iscsi::{BlockError, Geometry, IscsiServer};
 use hedgerow_net::testing::MemoryNetwork;
+use hedgerow_ports::memory::MemoryDisk;
 use hedgerow_proxy::{ChangeError, IoError};
 
 const TARGET: &str = "iqn.2026-11.io.hedgerow:full";
 const INITIATOR: &str = "iqn.2026-11.io.hedgerow.test:initiator";
 const BLOCK_BYTES: u32 = 512;
-
-/// A disk whose proxy answers everything with one error.
-struct Refusing(IoError);
-
-impl Refusing {
-    fn change(&self) -> BoxFuture<'static, Result<(), BlockError>> {
-        let error = ChangeError::Io(self.0.clone());
-        async move { Err(error.into()) }.boxed()
-    }
-}
-
-impl BlockDevice for Refusing {
-    fn geometry(&self) -> Geometry {
-        Geometry::new(BLOCK_BYTES, 1 << 10)
-    }
-
-    fn read(&self, _: u64, _: u32) -> BoxFuture<'static, Result<Bytes, BlockError>> {
-        let error = self.0.clone();
-        async move { Err(error.into()) }.boxed()
-    }
-
-    fn write(
-        &self,
-        _: u64,
-        _: Bytes,
-        _: OperationTag,
-    ) -> BoxFuture<'static, Result<(), BlockError>> {
-        self.change()
-    }
-
-    fn write_zeroes(
-        &self,
-        _: u64,
-        _: u64,
-        _: bool,
-        _: OperationTag,
-    ) -> BoxFuture<'static, Result<(), BlockError>> {
-        self.change()
-    }
-
-    fn flush(&self) -> BoxFuture<'static, Result<(), BlockError>> {
-        async { Ok(()) }.boxed()
-    }
-
-    fn cancel(&self, _: OperationTag) -> BoxFuture<'static, ()> {
-        async {}.boxed()
-    }
-
-    fn settle(&self, _: bool) -> BoxFuture<'static, Result<(), BlockError>> {
-        async { Ok(()) }.boxed()
-    }
-}
+/// More than the commands of one test can use up, even if they are retried.
+const REFUSALS: usize = 10_000;
 
 /// What a write and a zeroing come to when the proxy answers `error`.
 async fn told(error: IoError) -> [CommandError; 2] {
     let env = MemoryNetwork::new(1).env();
     let catalog = Arc::new(MemoryCatalog::default());
-    catalog.export(TARGET, Arc::new(Refusing(error)), [3; 16], None);
+    let disk = MemoryDisk::new(Geometry::new(BLOCK_BYTES, 1 << 10));
+    disk.state().errors = vec![BlockError::from(ChangeError::Io(error)); REFUSALS].into();
+    catalog.export(TARGET, Arc::new(disk), [3; 16], None);
     let server = IscsiServer::start(&env, "node1:3260", catalog)
         .await
         .unwrap();

@@ -2,10 +2,12 @@
 
 use std::fmt::Write as _;
 
+use hedgerow_ports::memory::MemoryDisk;
+
 use super::*;
 use crate::codec::request::{self, Attribute};
 use crate::codec::{Lun, Request, TAG_NONE, text};
-use crate::memory::{MemoryCatalog, MemoryDisk};
+use crate::memory::MemoryCatalog;
 use crate::port::{ChapAccount, ChapCredentials, Geometry};
 
 mod access;
@@ -404,7 +406,7 @@ fn a_new_session_hears_once_of_the_power_on() {
          > cdb 00
          < status 00 None",
     );
-    talk.disk.resize(4096);
+    talk.disk.state().geometry.block_count = 4096;
     talk.cdb(3, &[0; 6], 0, &[]);
     talk.check("> cdb 00\n < status 02 sense 6/2a09 None");
 }
@@ -532,7 +534,7 @@ fn unit_reset_from_another_session_drops_tasks_before_they_reach_the_disk() {
     );
     other.settle();
     assert!(other.log.contains("function response 0"));
-    assert_eq!(talk.disk.allocated_bytes(), 0);
+    assert_eq!(talk.disk.state().content.allocated_bytes(), 0);
 }
 
 #[test]

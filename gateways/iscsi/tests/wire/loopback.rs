@@ -9,8 +9,9 @@ use hedgerow_iscsi::initiator::{
     Command, CommandError, ConnectError, InitiatorConfig, InitiatorSession, Manner, SessionError,
     Solicited,
 };
-use hedgerow_iscsi::memory::{MemoryCatalog, MemoryDisk};
+use hedgerow_iscsi::memory::MemoryCatalog;
 use hedgerow_iscsi::{ChapAccount, ChapCredentials, Geometry, IscsiServer};
+use hedgerow_ports::memory::MemoryDisk;
 
 use crate::host;
 
@@ -95,7 +96,7 @@ async fn what_is_written_is_read_back_and_what_is_unmapped_reads_zeros() {
         let data = session.perform(read(8, 512)).await.unwrap();
         assert!(data.iter().all(|byte| *byte == 0));
         // The pages at both ends and where the two ranges meet were never zeroed as a whole.
-        assert!(portal.disk.allocated_bytes() <= 3 * (64 << 10));
+        assert!(portal.disk.state().content.allocated_bytes() <= 3 * (64 << 10));
 
         let outside = session.perform(read(4096, 1)).await;
         assert_eq!(

@@ -7,8 +7,9 @@ use hedgerow_iscsi::initiator::ReserveAction::{PreemptAndAbort, Register, Reserv
 use hedgerow_iscsi::initiator::{
     Command, CommandError, InitiatorConfig, InitiatorSession, ReserveOut,
 };
-use hedgerow_iscsi::memory::{MemoryCatalog, MemoryDisk, MemoryPorts};
+use hedgerow_iscsi::memory::MemoryCatalog;
 use hedgerow_iscsi::{Geometry, IscsiServer};
+use hedgerow_ports::memory::{MemoryDisk, MemoryPorts};
 
 use crate::host;
 

@@ -70,18 +70,14 @@ async fn a_write_of_a_dropped_connection_cannot_overtake_a_later_one() {
     drop(old);
     stage.sleep_ms(1).await;
     assert_eq!(stage.disk.state().cancels, 1);
-    assert_eq!(
-        stage.disk.state().sessions["caller"],
-        1,
-        "held until the write ends"
-    );
+    assert_eq!(stage.disk.state().sessions, 1, "held until the write ends");
 
     stage.disk.state().write_time = Duration::ZERO;
     let mut new = stage.client().await;
     assert_eq!(new.perform(write(0, 2)).await, Ok(Answer::Done));
     stage.sleep_ms(10_000).await;
     assert_eq!(read(&mut new, 0, 512).await, filled(2, 512));
-    assert_eq!(stage.disk.state().sessions["caller"], 1);
+    assert_eq!(stage.disk.state().sessions, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -176,8 +172,8 @@ async fn a_soft_disconnect_completes_outstanding_writes() {
     client.send(write(0, 2)).await.unwrap();
     client.disconnect().await.unwrap();
     stage.sleep_ms(1000).await;
-    assert_eq!(stage.disk.state().bytes[..512], [2; 512]);
-    assert_eq!(stage.disk.state().sessions["caller"], 0);
+    assert_eq!(stage.disk.state().content.read(0, 512)[..], [2; 512]);
+    assert_eq!(stage.disk.state().sessions, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -190,7 +186,7 @@ async fn withdrawing_the_disk_or_stopping_the_server_ends_connections() {
             false => stage.server.stop().await,
         }
         stage.sleep_ms(1).await;
-        assert_eq!(stage.disk.state().sessions["caller"], 0);
+        assert_eq!(stage.disk.state().sessions, 0);
         assert!(client.perform(Command::Flush).await.is_err());
     }
 }
@@ -198,15 +194,15 @@ async fn withdrawing_the_disk_or_stopping_the_server_ends_connections() {
 #[tokio::test(start_paused = true)]
 async fn a_handshake_waits_for_a_starting_node_and_reports_a_refusal() {
     let stage = Stage::new(512, 16).await;
-    stage.disk.state().refusal = Some(OpenError::Unavailable);
+    *stage.disk.refusal.lock().unwrap() = Some(OpenError::Unavailable);
     let start = async {
         stage.sleep_ms(3000).await;
-        stage.disk.state().refusal = None;
+        *stage.disk.refusal.lock().unwrap() = None;
     };
     let (client, ()) = futures_util::future::join(stage.client(), start).await;
     assert_eq!(client.size_bytes(), 8192);
     for error in [OpenError::Unavailable, OpenError::NotAdmitted] {
-        stage.disk.state().refusal = Some(error.clone());
+        *stage.disk.refusal.lock().unwrap() = Some(error.clone());
         let refused = Client::connect(&stage.env, ADDRESS, "d", false).await.err();
         assert_eq!(
             refused,
@@ -248,7 +244,7 @@ fn a_client_is_named_by_its_ip_address() {
 async fn a_throttled_connection_is_not_closed_as_stalled() {
     let stage = Stage::new(512, 1024).await;
     stage.disk.state().write_time = Duration::from_secs(40);
-    stage.disk.state().throttled = true;
+    stage.disk.state().is_throttled = true;
     let mut old = stage.client().await;
     for block in 0..=REQUESTS_MAX {
         old.send(write(block, 1)).await.unwrap();
@@ -265,7 +261,7 @@ async fn a_throttled_connection_is_not_closed_as_stalled() {
 async fn a_request_that_was_throttled_for_long_is_still_retried() {
     let stage = Stage::new(512, 8).await;
     stage.disk.state().write_time = Duration::from_secs(70);
-    stage.disk.state().throttled = true;
+    stage.disk.state().is_throttled = true;
     stage.disk.state().errors.push_back(BlockError::Unavailable);
     let mut client = stage.client().await;
     assert_eq!(client.perform(write(0, 1)).await, Ok(Answer::Done));

@@ -51,7 +51,7 @@ async fn any_alignment_behaves_like_a_byte_array() {
             };
             assert_eq!(client.perform(change).await, Ok(Answer::Done));
             assert!(
-                stage.disk.state().bytes == model,
+                stage.disk.state().content.read(0, model.len()) == model,
                 "{length} bytes at {offset}"
             );
             let from = position(&mut random, size - 1, block_bytes.into());
@@ -168,11 +168,7 @@ async fn no_bytes_from_a_client_harm_the_server() {
         assert_eq!(flushed, Ok(Ok(Answer::Done)), "seed {seed}");
     }
     stage.sleep_ms(1000).await;
-    assert_eq!(
-        stage.disk.state().sessions["caller"],
-        1,
-        "no session has leaked"
-    );
+    assert_eq!(stage.disk.state().sessions, 1, "no session has leaked");
     assert!(
         stage.disk.state().writes > 100,
         "the garbage reached the device"

@@ -35,7 +35,7 @@ async fn a_refused_connect_ends_reconnecting_only_for_a_malformed_name_or_a_barr
         assert_eq!(status, Status::COMMAND_SEQUENCE_ERROR);
         assert_eq!(wire.receive().await, None);
     }
-    assert_eq!(stage.disk.state().sessions, 0);
+    assert_eq!(stage.disk.device.state().sessions, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,7 +98,7 @@ async fn a_resize_is_announced_twice_and_an_outdated_size_is_never_given() {
     assert_eq!((&namespace[104..120], namespace[130]), (&IDENTITY[..], 9));
     assert_eq!((host.event().await, host.path_state().await), (0x0c, 1));
 
-    stage.disk.state().geometry.block_count = 2 * BLOCKS;
+    stage.disk.device.state().geometry.block_count = 2 * BLOCKS;
     for _ in 0..2 {
         assert_eq!(host.event().await, CHANGED_NAMESPACES.into());
         let changed = get_log(CHANGED_NAMESPACES, 0, 4096);
@@ -149,8 +149,8 @@ async fn only_a_shutdown_shows_that_a_host_has_left() {
     drop(admin);
     stage.sleep_ms(100).await;
     let counts = || {
-        let state = stage.disk.state();
-        (state.sessions, state.lost_hosts)
+        let state = stage.disk.device.state();
+        (state.sessions, state.lost_clients)
     };
     assert_eq!(counts(), (0, 0));
 
@@ -193,7 +193,8 @@ async fn a_masked_or_barred_host_loses_its_namespace_at_once() {
         }
         stage.sleep_ms(600).await;
         assert_eq!(host.write(0, 1).await, Status::ANA_PERSISTENT_LOSS);
-        assert_eq!((stage.disk.byte_of(0), stage.disk.state().sessions), (0, 0));
+        assert_eq!(stage.disk.byte_of(0), 0);
+        assert_eq!(stage.disk.device.state().sessions, 0);
         assert_eq!((host.event().await, host.path_state().await), (0x0c, 4));
         assert_eq!(host.event().await, CHANGED_NAMESPACES.into());
         let active = host.admin.ask(&identify(2, 0), &[]).await.data;

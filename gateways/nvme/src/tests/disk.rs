@@ -1,15 +1,13 @@
 //! A disk in memory behind a [`Catalog`], which tests can slow down, fail, mask and move.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::FutureExt as _;
 use hedgerow_env::{BoxFuture, Env, Latch};
+use hedgerow_ports::memory::MemoryDisk;
 use hedgerow_ports::{
-    BlockDevice, BlockError, BlockSession, Claim, ClaimState, Geometry, OpenError, OperationTag,
-    Peer,
+    BlockDevice, BlockError, BlockSession, Claim, ClaimState, Geometry, OpenError, Peer,
 };
 
 use crate::{Catalog, Listing, Opened, Refusal, Subsystem};
@@ -20,13 +18,12 @@ pub(super) const PORT: u16 = 3;
 
 pub(super) struct Disk {
     env: Env,
+    pub(super) device: MemoryDisk,
     state: Mutex<State>,
     pub(super) reverted: Latch<()>,
 }
 
 pub(super) struct State {
-    pub(super) geometry: Geometry,
-    pub(super) bytes: Vec<u8>,
     pub(super) refusal: Option<Refusal>,
     pub(super) secrets: Option<crate::Secrets>,
     pub(super) is_allowed: bool,
@@ -38,15 +35,6 @@ pub(super) struct State {
     pub(super) is_standby: bool,
     pub(super) claim: ClaimState,
     pub(super) listings: Vec<Listing>,
-    /// What the next requests return instead of happening.
-    pub(super) errors: VecDeque<BlockError>,
-    /// How long a write that starts now takes. Cancelling does not stop it.
-    pub(super) write_time: Duration,
-    /// Writes wait in a QoS queue until they are cancelled.
-    pub(super) is_throttled: bool,
-    cancelled: BTreeSet<OperationTag>,
-    pub(super) sessions: usize,
-    pub(super) lost_hosts: usize,
     pub(super) resignations: usize,
     /// A controller is reported to wait behind another machine with its host NQN.
     pub(super) has_namesake: bool,
@@ -55,8 +43,6 @@ pub(super) struct State {
 impl Disk {
     pub(super) fn new(env: &Env) -> Arc<Self> {
         let state = State {
-            geometry: Geometry::new(512, BLOCKS),
-            bytes: vec![0; at(BLOCKS * 512)],
             refusal: None,
             secrets: None,
             is_allowed: true,
@@ -66,17 +52,12 @@ impl Disk {
             is_standby: false,
             claim: ClaimState::Held,
             listings: Vec::new(),
-            errors: VecDeque::new(),
-            write_time: Duration::ZERO,
-            is_throttled: false,
-            cancelled: BTreeSet::new(),
-            sessions: 0,
-            lost_hosts: 0,
             resignations: 0,
             has_namesake: false,
         };
         Arc::new(Self {
             env: env.clone(),
+            device: MemoryDisk::strict(env, Geometry::new(512, BLOCKS)),
             state: Mutex::new(state),
             reverted: Latch::new(),
         })
@@ -88,12 +69,8 @@ impl Disk {
 
     /// The first byte of a block.
     pub(super) fn byte_of(&self, block: u64) -> u8 {
-        self.state().bytes[at(block * 512)]
+        self.device.state().content.read(block * 512, 1)[0]
     }
-}
-
-fn at(offset: u64) -> usize {
-    offset.try_into().unwrap()
 }
 
 /// The catalog, the subsystem and the claim of the disk.
@@ -136,10 +113,9 @@ impl Catalog for Disks {
             if (disk, identity) != ("d", IDENTITY) || !self.is_allowed() {
                 return Err(OpenError::NotFound.into());
             }
-            self.0.state().sessions += 1;
             let reverted = self.0.reverted.clone();
             let session = BlockSession {
-                device: Arc::new(Device(Arc::clone(&self.0), true)),
+                device: Arc::new(self.0.device.session()),
                 withdrawn: async move { reverted.wait().await }.boxed(),
             };
             let subsystem: Arc<dyn Subsystem> = Arc::new(Self(Arc::clone(&self.0)));
@@ -162,7 +138,7 @@ impl Subsystem for Disks {
     }
 
     fn geometry(&self) -> Geometry {
-        self.0.state().geometry
+        self.0.device.geometry()
     }
 
     fn refresh(&self) -> BoxFuture<'_, bool> {
@@ -204,7 +180,7 @@ impl Subsystem for Disks {
 
 impl Claim for Disks {
     fn device(&self) -> Arc<dyn BlockDevice> {
-        Arc::new(Device(Arc::clone(&self.0), false))
+        Arc::new(self.0.device.handle())
     }
 
     fn state(&self) -> ClaimState {
@@ -213,69 +189,5 @@ impl Claim for Disks {
 
     fn resign(&self) {
         self.0.state().resignations += 1;
-    }
-}
-
-/// The flag says whether it is that of a session.
-struct Device(Arc<Disk>, bool);
-
-type Call<T> = BoxFuture<'static, Result<T, BlockError>>;
-
-impl Drop for Device {
-    fn drop(&mut self) {
-        self.0.state().sessions -= usize::from(self.1);
-    }
-}
-
-impl BlockDevice for Device {
-    fn client_lost(&self) {
-        self.0.state().lost_hosts += 1;
-    }
-
-    fn geometry(&self) -> Geometry {
-        self.0.state().geometry
-    }
-
-    fn is_throttled(&self) -> bool {
-        self.0.state().is_throttled
-    }
-
-    fn read(&self, first_byte: u64, length_bytes: u32) -> Call<Bytes> {
-        let mut state = self.0.state();
-        let data = &state.bytes[at(first_byte)..at(first_byte + u64::from(length_bytes))];
-        let data = Bytes::copy_from_slice(data);
-        std::future::ready(state.errors.pop_front().map_or(Ok(data), Err)).boxed()
-    }
-
-    fn write(&self, first_byte: u64, data: Bytes, tag: OperationTag) -> Call<()> {
-        assert!(!data.is_empty() && (at(first_byte) | data.len()).is_multiple_of(512));
-        let disk = Arc::clone(&self.0);
-        let mut state = self.0.state();
-        let (error, time) = (state.errors.pop_front(), state.write_time);
-        Box::pin(async move {
-            error.map_or(Ok(()), Err)?;
-            while disk.state().is_throttled {
-                if disk.state().cancelled.remove(&tag) {
-                    return Err(BlockError::Cancelled);
-                }
-                disk.env.sleep(Duration::from_millis(100)).await;
-            }
-            disk.env.sleep(time).await;
-            disk.state().bytes[at(first_byte)..][..data.len()].copy_from_slice(&data);
-            Ok(())
-        })
-    }
-
-    fn write_zeroes(&self, first_byte: u64, length: u64, _: bool, tag: OperationTag) -> Call<()> {
-        self.write(first_byte, vec![0; at(length)].into(), tag)
-    }
-
-    fn flush(&self) -> Call<()> {
-        std::future::ready(Ok(())).boxed()
-    }
-
-    fn cancel(&self, tag: OperationTag) -> BoxFuture<'static, ()> {
-        self.0.state().cancelled.insert(tag);
-        std::future::ready(()).boxed()
     }
 }

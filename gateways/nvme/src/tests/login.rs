@@ -51,7 +51,7 @@ async fn no_queue_serves_or_takes_the_disk_before_it_has_proved_the_secret() {
     assert_eq!(prove(&stage, &mut guesser, 2).await, DENIED);
     let refused = guesser.ask(&set_configuration(1), &[]).await.status;
     assert_eq!(refused, Status::AUTHENTICATION_REQUIRED);
-    assert_eq!(stage.disk.state().sessions, 0);
+    assert_eq!(stage.disk.device.state().sessions, 0);
 
     let (mut admin, id) = challenged(&stage, (0, 0xffff)).await;
     assert_eq!(prove(&stage, &mut admin, 1).await, SUCCESS1);
@@ -110,7 +110,7 @@ async fn a_host_whose_secrets_differ_from_the_disks_is_told_to_retry() {
 
     stage.disk.state().secrets = Some(secrets(2, None));
     assert_eq!(prove(&stage, &mut admin().await, 1).await, DENIED);
-    assert_eq!(stage.disk.state().sessions, 0);
+    assert_eq!(stage.disk.device.state().sessions, 0);
     let (mut admin, id) = challenged(&stage, (0, 0xffff)).await;
     assert_eq!(prove(&stage, &mut admin, 2).await, SUCCESS1);
     admin.ask(&set_configuration(1), &[]).await;

@@ -13,7 +13,7 @@ const SMALL_MEMORY: u64 = 32 << 20;
 async fn large_and_small_writes_all_finish_within_a_small_memory() {
     let stage = Stage::within(SMALL_MEMORY).await;
     let mut host = stage.host().await;
-    stage.disk.state().write_time = Duration::from_millis(50);
+    stage.disk.device.state().write_time = Duration::from_millis(50);
     for _ in 0..32 {
         host.io.send(capsule(&transfer(WRITE, 0, 2048), &[])).await;
         let small = capsule(&transfer(WRITE, 4096, 32), &[2; 16 << 10]);
@@ -57,7 +57,7 @@ async fn keep_alives_are_answered_while_io_waits_for_memory() {
 async fn more_commands_than_a_queue_has_entries_end_the_connection() {
     let stage = Stage::new().await;
     let mut host = stage.host().await;
-    stage.disk.state().write_time = Duration::from_secs(5);
+    stage.disk.device.state().write_time = Duration::from_secs(5);
     for _ in 0..129 {
         host.begin_write(0, 1).await;
     }
@@ -75,7 +75,7 @@ async fn a_controller_without_room_for_an_io_queue_is_refused() {
     let names = (&*stage.nqn, super::HOST);
     let answer = wires[0].connect(names, (0, 0xffff), 0).await;
     assert_eq!(answer.status, Status::CONNECT_BUSY);
-    assert_eq!(stage.disk.state().sessions, 0);
+    assert_eq!(stage.disk.device.state().sessions, 0);
 
     wires.truncate(29);
     stage.sleep_ms(100).await;

@@ -84,11 +84,11 @@ async fn a_second_machine_with_the_same_host_nqn_is_reported_while_it_waits() {
 async fn a_retry_waits_for_the_write_that_a_closed_controller_has_begun() {
     let stage = Stage::new().await;
     let mut abandoned = stage.host().await;
-    stage.disk.state().write_time = Duration::from_secs(10);
+    stage.disk.device.state().write_time = Duration::from_secs(10);
     abandoned.begin_write(0, 1).await;
     stage.sleep_ms(100).await;
     drop(abandoned);
-    stage.disk.state().write_time = Duration::ZERO;
+    stage.disk.device.state().write_time = Duration::ZERO;
 
     let mut host = stage.host().await;
     wait_until_optimized(&mut host).await;
@@ -108,7 +108,7 @@ async fn a_controller_closes_with_its_claim_or_on_an_unknown_outcome() {
 
     let stage = Stage::new().await;
     let mut host = stage.host().await;
-    (stage.disk.state().errors).push_back(BlockError::OutcomeUnknown);
+    (stage.disk.device.state().errors).push_back(BlockError::OutcomeUnknown);
     host.begin_write(0, 1).await;
     assert_eq!(host.io.receive().await, None);
 }
@@ -117,11 +117,11 @@ async fn a_controller_closes_with_its_claim_or_on_an_unknown_outcome() {
 async fn a_write_behind_a_qos_limit_is_returned_before_the_hosts_time_out() {
     let stage = Stage::new().await;
     let mut host = stage.host().await;
-    stage.disk.state().is_throttled = true;
+    stage.disk.device.state().queues_writes = true;
     let sent = stage.env.now();
     assert_eq!(host.write(0, 1).await, Status::PATH_ERROR);
     assert_eq!(stage.env.now().since(sent).as_secs(), 20);
-    stage.disk.state().is_throttled = false;
+    stage.disk.device.state().queues_writes = false;
     assert_eq!(host.write(1, 1).await, Status::SUCCESS);
     assert_eq!(
         (stage.disk.byte_of(0), stage.disk.state().resignations),
@@ -135,8 +135,8 @@ async fn a_node_at_which_nothing_succeeds_leaves_the_disk_to_the_others() {
         let stage = Stage::new().await;
         let mut host = stage.host().await;
         match hangs {
-            true => stage.disk.state().write_time = Duration::from_secs(3600),
-            false => stage.disk.state().errors = vec![BlockError::Unavailable; 1000].into(),
+            true => stage.disk.device.state().write_time = Duration::from_secs(3600),
+            false => stage.disk.device.state().errors = vec![BlockError::Unavailable; 1000].into(),
         }
         host.begin_write(0, 1).await;
         assert_eq!(host.io.receive().await, None);
@@ -150,11 +150,11 @@ async fn without_a_lease_a_controller_closes_only_if_its_commands_hang() {
     let mut host = stage.host().await;
     stage.disk.state().claim = ClaimState::Lapsed;
     stage.sleep_ms(10_000).await;
-    stage.disk.state().write_time = Duration::from_secs(1);
+    stage.disk.device.state().write_time = Duration::from_secs(1);
     for byte in 0..10 {
         assert_eq!(host.write(0, byte).await, Status::SUCCESS);
     }
-    stage.disk.state().write_time = Duration::from_secs(3600);
+    stage.disk.device.state().write_time = Duration::from_secs(3600);
     let sent = stage.env.now();
     host.begin_write(0, 1).await;
     assert_eq!(host.io.receive().await, None);
@@ -166,7 +166,7 @@ async fn a_write_that_meets_a_deletion_does_not_keep_the_news_from_its_host() {
     let stage = Stage::new().await;
     let mut host = stage.host().await;
     assert_eq!((host.event().await, host.path_state().await), (0x0c, 1));
-    (stage.disk.state().errors).push_back(BlockError::OutcomeUnknown);
+    (stage.disk.device.state().errors).push_back(BlockError::OutcomeUnknown);
     stage.disk.state().is_deleted = true;
     host.begin_write(0, 1).await;
     assert_eq!((host.event().await, host.path_state().await), (0x0c, 4));
@@ -177,7 +177,7 @@ async fn a_write_that_meets_a_deletion_does_not_keep_the_news_from_its_host() {
 async fn a_host_that_is_slow_with_its_data_does_not_make_the_node_resign() {
     let stage = Stage::new().await;
     let mut host = stage.host().await;
-    stage.disk.state().write_time = Duration::from_secs(2);
+    stage.disk.device.state().write_time = Duration::from_secs(2);
     host.io.send(capsule(&transfer(WRITE, 0, 1), &[])).await;
     let r2t = host.io.receive().await.unwrap();
     stage.sleep_ms(19_000).await;

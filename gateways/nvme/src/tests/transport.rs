@@ -33,7 +33,8 @@ async fn data_in_capsules_and_after_an_r2t_reads_back() {
 #[tokio::test(start_paused = true)]
 async fn zeroes_and_deallocation_change_exactly_their_blocks() {
     let stage = Stage::new().await;
-    stage.disk.state().bytes.fill(7);
+    let device = &stage.disk.device;
+    device.state().content.write(0, &[7; 9 * 512]);
     let mut host = stage.host().await;
     let zeroes = command(0x08, &[(1, 1), (10, 1), (12, 1)], 0);
     assert_eq!(host.io.ask(&zeroes, &[]).await.status, Status::SUCCESS);
@@ -112,10 +113,10 @@ async fn a_wrong_command_or_a_failed_request_gets_its_status() {
         (BlockError::Reserved, Status::RESERVATION_CONFLICT),
         (BlockError::Busy, Status::SUCCESS),
     ] {
-        stage.disk.state().errors.push_back(error);
+        stage.disk.device.state().errors.push_back(error);
         assert_eq!(host.write(0, 1).await, status);
     }
-    stage.disk.state().geometry.read_only = true;
+    stage.disk.device.state().geometry.read_only = true;
     assert_eq!(host.write(0, 2).await, Status::WRITE_PROTECTED);
 }
 

@@ -14,9 +14,10 @@ use hedgerow_env::{Env, EnvParts, Events, Level, Network, Stream, StreamKind};
 use hedgerow_iscsi::codec::request::Request;
 use hedgerow_iscsi::codec::response::Response;
 use hedgerow_iscsi::codec::{Digests, Framer, HEADER_BYTES, Lun, RawPdu, TAG_NONE, text};
-use hedgerow_iscsi::memory::{MemoryCatalog, MemoryDisk};
+use hedgerow_iscsi::memory::MemoryCatalog;
 use hedgerow_iscsi::{Geometry, IscsiServer};
 use hedgerow_net::testing::{MemoryNetwork, TestParts};
+use hedgerow_ports::memory::MemoryDisk;
 use hedgerow_proptests::config;
 use proptest::prelude::*;
 

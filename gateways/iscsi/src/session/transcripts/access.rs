@@ -1,7 +1,6 @@
 //! Transcripts of access control: LUN masking, SHA-256 and mutual CHAP, and the limit on failures.
 
 use std::sync::Mutex;
-use std::sync::atomic::Ordering;
 
 use super::*;
 use crate::port::{Admission, OpenError, TargetDescription};
@@ -267,7 +266,7 @@ fn after_many_failures_no_secret_is_tried_for_a_while() {
 #[test]
 fn an_initiator_that_answers_no_ping_is_lost_and_one_that_hangs_up_is_not() {
     let portal = Portal::new(None);
-    let lost = || portal.disk.lost_clients.load(Ordering::Relaxed);
+    let lost = || portal.disk.state().lost_clients;
     let mut gone = portal.talk();
     gone.log_in(&[]);
     gone.event(Event::Disconnected);

@@ -1,7 +1,8 @@
 //! Hosts whose commands run to their end, at the portals of a disk that has several.
 
+use hedgerow_ports::memory::MemoryPorts;
+
 use super::*;
-use crate::memory::MemoryPorts;
 
 pub(super) const GOOD: &str = "good";
 pub(super) const CONFLICT: &str = "conflict";

@@ -99,7 +99,7 @@ fn a_host_copies_only_what_it_could_read_and_write_itself() {
         "a part of a block"
     );
     assert_eq!(copy(&mut a, [1, 2], 8, [0, 16]), "a/0000", "beyond the end");
-    assert_eq!(other.allocated_bytes(), 0);
+    assert_eq!(other.state().content.allocated_bytes(), 0);
     assert_eq!(copy(&mut a, [1, 2], 8, [0, 1]), GOOD);
     assert_eq!(b.peek(1), 5);
 

@@ -5,16 +5,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use hedgerow_ports::{
-    AccessState, AllocationExtent, Compared, Paths, ReservationChange, ReservationGuard,
-    ReservationRecord, SpaceThreshold, TargetPort,
+
+use super::{MemoryDisk, Reply, ready};
+use crate::{
+    AccessState, AllocationExtent, BlockDevice, BlockError, Compared, Geometry, OperationTag,
+    Paths, ReservationChange, ReservationGuard, ReservationRecord, SpaceThreshold, TargetPort,
 };
 
-use super::MemoryDisk;
-use crate::port::{BlockDevice, BlockError, Geometry, OperationTag};
-
 /// What the ports of one disk share.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Shared {
     record: ReservationRecord,
     /// The only active port, if there is just one.
@@ -23,7 +22,7 @@ struct Shared {
 }
 
 /// The ports of one disk, numbered from 1.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct MemoryPorts {
     disk: Arc<MemoryDisk>,
     addresses: Arc<[String]>,
@@ -83,12 +82,6 @@ struct Port {
     id: u16,
     copy: Arc<Mutex<ReservationRecord>>,
     guard: Option<ReservationGuard>,
-}
-
-type Reply<T> = BoxFuture<'static, Result<T, BlockError>>;
-
-fn ready<T: Send + 'static>(value: T) -> BoxFuture<'static, T> {
-    Box::pin(std::future::ready(value))
 }
 
 impl Port {
@@ -218,7 +211,7 @@ impl BlockDevice for Port {
         let limit_bytes = self.all.lock().threshold_bytes?;
         Some(SpaceThreshold {
             limit_bytes,
-            used_bytes: self.all.disk.allocated_bytes(),
+            used_bytes: self.all.disk.state().content.allocated_bytes(),
         })
     }
 }
