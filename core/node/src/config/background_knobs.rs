@@ -10,8 +10,7 @@ use hedgerow_pages::raft::RaftTiming;
 
 use crate::config::knobs::knobs;
 
-knobs! {
-    BackgroundKnobs:
+knobs! { pub struct BackgroundKnobs:
     /// Milliseconds between two questions of a sweep over names.
     sweep_pause_ms: u64 = [1, 100, 400];
     /// Milliseconds from the start to the first scrub.

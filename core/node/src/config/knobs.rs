@@ -3,7 +3,7 @@
 //! Invariant: what is chosen passes the check.
 
 macro_rules! knobs {
-    ($knobs:ident: $(
+    (pub struct $knobs:ident: $(
         $(#[doc = $doc:literal])*
         $name:ident: $kind:ty = [$least:expr, $usual:expr, $most:expr];
     )*) => {

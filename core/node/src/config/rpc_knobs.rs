@@ -11,8 +11,7 @@ use hedgerow_net::{RpcConfig, VersionRange};
 
 use crate::config::knobs::knobs;
 
-knobs! {
-    RpcKnobs:
+knobs! { pub struct RpcKnobs:
     /// Bytes of the largest message. The least holds the largest blob with its head, and what a replica sends at once.
     message_bytes: u32 = [5 << 18, 8 << 20, 8 << 20];
     /// Requests that may wait for their answer on one connection. Each group of a node has some under way.
