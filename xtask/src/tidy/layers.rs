@@ -41,6 +41,15 @@ const STACKS: &[Stack] = &[
             volumes .",
     },
     Stack {
+        folder: "core/node/src/",
+        path: &[],
+        modules:
+            "config error control inspector forwarding reserve state_format marker stores pools
+            bootstrap recovery holding shares:Shares gateways pair roles:Running objects:Objects
+            mirroring:MirrorDriver compaction drives:Drives drive_watch conditions:Conditions watch
+            metrics admin refresh removal rollback service start node:Node .",
+    },
+    Stack {
         folder: "core/node/src/admin/",
         path: &["admin"],
         modules: "cluster:ClusterClient lookup:Lookup secrets:Secrets pki:Pki access:Access
