@@ -220,6 +220,11 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
         warnings: Vec::new(),
         extensions: Extensions::default(),
     });
+    let access = json!({
+        "initiators": [], "ip_ranges": ["any"], "chap_user": null, "mutual_chap_user": null,
+        "exports": [], "require_tls": false, "hosts": [], "has_nvme_secret": false,
+        "has_nvme_controller_secret": false,
+    });
     let added = json!({
         "protected": true, "protected_by_tenant": false,
         "used_bytes": 8192, "stored_bytes": null, "attached_to": ["a"],
@@ -229,11 +234,9 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
         "tenant": null, "class": null, "qos": {"max_iops": null, "max_bytes_per_second": null},
         "share": null, "csv": false, "rdm": false, "space_threshold_percent": null,
         "codec": "snappy", "erasure": null, "erasure_after_seconds": null, "coding": null,
-        "access": {
-            "initiators": [], "ip_ranges": ["any"], "chap_user": null, "mutual_chap_user": null,
-            "exports": [], "require_tls": false, "hosts": [], "has_nvme_secret": false,
-            "has_nvme_controller_secret": false,
-        },
+    });
+    let state = json!({
+        "access": access,
         "snapshots": 0, "schedule": null, "next_snapshot_at": null, "parent": null,
         "flattening": "none",
         "reverting": false, "read_only": false, "kind": "block", "bucket": null,
@@ -246,6 +249,7 @@ fn a_disk_keeps_its_released_keys_and_its_details_add_to_them() {
     });
     let keys = expected.as_object_mut().unwrap();
     keys.extend(added.as_object().unwrap().clone());
+    keys.extend(state.as_object().unwrap().clone());
     keys.insert("etag".into(), json!("\"f6394921d82c7783\""));
     assert_eq!(to_value(details).unwrap(), expected);
 }
