@@ -267,7 +267,7 @@ step("a second schedule for a disk asks before it replaces the first", async () 
   await dialog.getByText(/replaces the schedule to far every 1d .* keeping last 7/).waitFor();
   assert.equal(await kept(), 7);
   await button("Replace schedule").click();
-  await page.getByText("Every 1 day, keeping the newest 2").waitFor();
+  await page.getByRole("table", { name: "Scheduled backups" }).getByText("The newest 2").waitFor();
   assert.equal(await kept(), 2);
 });
 
