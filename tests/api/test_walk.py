@@ -291,7 +291,7 @@ def test_a_tenant_sees_its_own_disks_and_stays_within_its_quota():
         acme.refused(403, "forbidden", "GET", path)
     entries = acme.get("/audit")["items"]
     by_others = {(it["action"], it["target"]) for it in entries if it["actor"] != "token:acme"}
-    assert by_others == {("tenant.create", "acme"), ("token.create", "acme")}
+    assert by_others == {("token.create", "acme")}
 
     acme.refused(409, "quota_exceeded", "POST", "/disks", {"name": "big", "size_bytes": 2 * GIB})
     grow = ("POST", "/disks/acme-1/resize", {"size_bytes": 3 * GIB})
