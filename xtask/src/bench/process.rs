@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn programs_and_files_go_with_their_owners_and_a_failure_shows_its_output() {
-        let path = std::env::temp_dir().join(format!("bench-test-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let path = temporary.path().join("bench");
         let folder = Folder::create(path.clone()).unwrap();
         assert!(Folder::create(path.clone()).is_err());
 
