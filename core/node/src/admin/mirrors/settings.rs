@@ -246,8 +246,8 @@ impl Mirrors {
                 })
             }
             (Ok(None), _) => Some(format!(
-                "{name} has not received its settings from {peer}, which needs both clusters \
-                 upgraded: it may lack some, such as its protection"
+                "{name} has not received its settings from {peer} yet: it may lack some that \
+                 were set there, such as its protection"
             )),
             _ => Some(format!("the settings of {name} could not be read")),
         }
