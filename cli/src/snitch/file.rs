@@ -235,8 +235,8 @@ mod tests {
                 .contains("not a regular file")
         );
         std::fs::write(&path, vec![b'\n'; (1 << 20) + 1]).unwrap();
-        let large = read(&path);
-        assert_eq!(large, Err("is larger than 1 MiB".into()));
+        assert_eq!(read(&path), Err("is larger than 1 MiB".into()));
+        std::fs::remove_file(&path).unwrap();
         assert!(read(&path).unwrap_err().contains("cannot be read"));
     }
 }
