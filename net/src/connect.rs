@@ -200,12 +200,13 @@ pub(crate) async fn greet(
     check_trust(inner, &authentication, &reply)?;
     let (confirm, agreement) = handshake::conclude(&hello, &reply, &|store| inner.knowledge(store));
     let identity = &reply.from.identity;
+    inner.note_release(&reply.from);
     inner.tell_met(identity, confirm.judgement.verdict);
     inner.tell_judged(identity.node, &reply.judgement.known);
     let session = handshake::session(nonce, reply.from.nonce);
     send(&mut stream, Kind::HelloConfirm, session, confirm.encode()).await?;
     let Some(agreement) = agreement else {
-        return Err(Failure::Refused(refusal(peer, &reply, &confirm)));
+        return Err(Failure::Refused(refusal(peer, &hello, &reply, &confirm)));
     };
     inner.tell_learned(identity);
     inner.note_latency(identity, inner.env.now().since(began));
@@ -232,15 +233,22 @@ fn check_trust(
 }
 
 /// What a refused handshake means for the calls that wait for it.
-fn refusal(peer: &Peer, reply: &HelloReply, confirm: &HelloConfirm) -> CallError {
-    let identity = &reply.from.identity;
-    let (who, judgement) = if reply.judgement.verdict == Verdict::Accepted {
+fn refusal(peer: &Peer, hello: &Hello, reply: &HelloReply, confirm: &HelloConfirm) -> CallError {
+    let (identity, versions) = (&reply.from.identity, reply.from.versions);
+    let address = peer.address.clone();
+    // A command line and a mirror each have their own advice.
+    if versions.is_preview() && trust::is_client(&hello.from.identity) {
+        let version = versions.newest;
+        return CallError::Older { address, version };
+    }
+    // A preview's own refusal only lists version numbers.
+    let (who, judgement) = if reply.judgement.verdict == Verdict::Accepted || versions.is_preview()
+    {
         ("this node", &confirm.judgement)
     } else {
         ("the peer", &reply.judgement)
     };
     let reason = format!("{who} refused the connection: {}", judgement.text);
-    let address = peer.address.clone();
     match judgement.verdict {
         Verdict::ForeignCluster | Verdict::WrongNode => CallError::Foreign {
             address,
@@ -332,6 +340,7 @@ async fn answer(
     let session = handshake::session(hello.from.nonce, reply.from.nonce);
     send(stream, Kind::HelloReply, session, reply.encode()).await?;
     if trust == Trust::Node {
+        inner.note_release(&hello.from);
         inner.tell_met(&hello.from.identity, reply.judgement.verdict);
         if agreement.is_some() {
             inner.tell_learned(&hello.from.identity);

@@ -10,8 +10,9 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{NodeId, StoreId};
 
 use crate::hello::{
-    Hello, HelloConfirm, HelloReply, Introduction, Judgement, Verdict, VersionRange,
+    Hello, HelloConfirm, HelloReply, Introduction, Judgement, PREVIEW_ADVICE, Verdict, VersionRange,
 };
+use crate::trust::is_client;
 use crate::{Identity, StoreStamp};
 
 /// What is known of a store.
@@ -126,14 +127,7 @@ fn judge(
         known: Vec::new(),
     };
     if version.is_none() {
-        let (ours, theirs) = (own.versions, other.versions);
-        return refuse(
-            Verdict::Version,
-            format!(
-                "protocol versions {}..={} and {}..={} have none in common",
-                ours.oldest, ours.newest, theirs.oldest, theirs.newest
-            ),
-        );
+        return refuse(Verdict::Version, version_refusal(own.versions, other));
     }
     let own = &own.identity;
     if let (Some(ours), Some(theirs)) = (own.cluster, identity.cluster)
@@ -169,6 +163,27 @@ fn judge(
         verdict: Verdict::Accepted,
         text: String::new(),
         known: known_stamps,
+    }
+}
+
+/// Why `other` is refused, which shares no version with `ours`. A preview prints this text.
+fn version_refusal(ours: VersionRange, other: &Introduction) -> String {
+    let theirs = other.versions;
+    if !theirs.is_preview() {
+        return format!(
+            "protocol versions {}..={} and {}..={} have none in common",
+            ours.oldest, ours.newest, theirs.oldest, theirs.newest
+        );
+    }
+    // A mirror's other cluster calls as a client too.
+    match is_client(&other.identity) {
+        true => "the caller is a preview release: a command line, or a mirror's other cluster, \
+                 must run 1.0.0 or later"
+            .to_owned(),
+        false => format!(
+            "{} runs a preview, and {PREVIEW_ADVICE}",
+            other.identity.node
+        ),
     }
 }
 

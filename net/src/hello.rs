@@ -20,40 +20,22 @@ pub struct VersionRange {
 }
 
 impl VersionRange {
-    /// What this build speaks. Each version is what the one before it is, and:
-    ///
-    /// - 2: a node answers `NodeRequest::News`;
-    /// - 3: it answers `NodeRequest::Relay`;
-    /// - 4: it knows feature level 2, and answers questions on levels, options and usage;
-    /// - 5: it knows feature level 3, and answers questions on the cluster's state and its copies;
-    /// - 6: it knows feature level 4, and answers questions on its metrics and its certificate.
-    /// - 7: it knows feature level 5, and pauses a disk for a snapshot.
-    /// - 8: it knows feature level 6, and serves the objects of the buckets that it holds.
-    /// - 9: it knows feature level 7, and seals a store against a writer.
-    /// - 10: it knows feature level 8.
-    /// - 11: it knows feature level 9.
-    /// - 12: it knows feature level 10.
-    /// - 13: it knows feature level 11.
-    /// - 14: it knows feature level 12.
-    /// - 15: it knows feature level 13.
-    /// - 16: it knows feature level 14, and takes part in a recovery.
-    /// - 17: it knows feature level 15, and takes forwarded requests for its shares.
-    /// - 18: it knows feature level 16, and decrypts single objects.
-    /// - 19: it gives an operator a backup's key only for the manifest of a disk backup.
-    /// - 20: it knows feature level 17, and stores a drain's blobs in its reserve.
-    /// - 21: it knows feature level 18.
-    /// - 22: it knows feature level 19.
-    /// - 23: it knows feature level 20, and answers other clusters.
-    /// - 24: it knows feature level 21.
-    /// - 25: it knows feature level 22, and answers requests on buckets' settings and destinations.
-    /// - 26: it knows feature level 23, and reports its drives.
-    /// - 27: it knows feature level 24, and keeps abandoned writes from taking effect late.
-    /// - 28: it knows feature level 25.
+    /// What this build speaks: 27 is release 1.0.0 with feature level 24, and 28 knows level 25.
     pub const SPOKEN: Self = Self {
-        oldest: 1,
+        oldest: 27,
         newest: 28,
     };
+
+    /// Whether a process with these versions is a preview: older than 1.0.0.
+    #[must_use]
+    pub const fn is_preview(self) -> bool {
+        self.newest < Self::SPOKEN.oldest
+    }
 }
+
+/// What an operator is told wherever a node of a preview release is met.
+pub const PREVIEW_ADVICE: &str = "a preview cannot be upgraded node by node: back up, stop all \
+    nodes, and start the new build on each, which migrates the cluster with no rollback";
 
 /// Longest sentence in a refusal of a handshake.
 const TEXT_BYTES_MAX: usize = 512;

@@ -33,6 +33,7 @@ mod node;
 pub mod observed;
 mod outbound;
 mod pool;
+mod previews;
 mod refusal;
 mod rpc;
 mod service;
@@ -49,7 +50,7 @@ mod wire;
 pub use config::RpcConfig;
 pub use directory::Directory;
 pub use groups::{FinaliseError, GroupClient, GroupError, GroupName};
-pub use hello::VersionRange;
+pub use hello::{PREVIEW_ADVICE, VersionRange};
 pub use identity::{Identity, Peer, PeerObserver, RoleSet, StoreStamp};
 pub use rpc::Rpc;
 pub use service::{

@@ -49,6 +49,7 @@ pub(crate) struct Inner {
     pub(crate) pool: Pool,
     pub(crate) stopped: Signal,
     pub(crate) black_holes: crate::mtu::BlackHoles,
+    pub(crate) previews: crate::previews::Previews,
     pub(crate) sending_budget: Arc<Budget>,
     pub(crate) serving_budget: Arc<Budget>,
     identity: Mutex<Arc<Identity>>,
@@ -128,6 +129,7 @@ impl Inner {
             pool: Pool::default(),
             stopped: Signal::default(),
             black_holes: crate::mtu::BlackHoles::default(),
+            previews: crate::previews::Previews::default(),
             identity: Mutex::new(Arc::new(identity)),
             identity_changes: AtomicU64::new(0),
             services: Mutex::default(),
@@ -264,6 +266,14 @@ impl Inner {
             && let Some(observer) = self.observer()
         {
             observer.superseded(peer.node);
+        }
+    }
+
+    /// Notes whether `peer` runs a preview, unless it is a client or belongs to another cluster.
+    pub(crate) fn note_release(&self, peer: &crate::hello::Introduction) {
+        let (ours, theirs) = (self.identity().cluster, peer.identity.cluster);
+        if theirs.is_some() && (ours.is_none() || ours == theirs) {
+            self.previews.note(peer, self.env.now());
         }
     }
 

@@ -158,6 +158,12 @@ impl Rpc {
         self.0.black_holes.found(self.0.env.now())
     }
 
+    /// The nodes that were recently refused because they run a preview, each with its address.
+    #[must_use]
+    pub fn previews(&self) -> Vec<(NodeId, String)> {
+        self.0.previews.found(self.0.env.now())
+    }
+
     /// Stops: from this call on nothing new is served or called. The returned future lets running
     /// requests finish for the configured time and then closes every connection.
     #[must_use = "connections close when the future is awaited"]

@@ -5,7 +5,7 @@
 //! Does not: send anything. Requests must be idempotent, since several nodes may receive one.
 
 use hedgerow_net::admin::AskError;
-use hedgerow_net::{CallError, RefusalCode};
+use hedgerow_net::{CallError, PREVIEW_ADVICE, RefusalCode, VersionRange};
 use hedgerow_protocol::{AdminReply, AdminRequest, RefusalKind};
 
 use crate::{AdminError, ErrorCode};
@@ -18,6 +18,8 @@ pub(crate) enum Response {
     NotSent(String),
     /// The node at this address is too old for the request, and did not get it.
     TooOld(String),
+    /// The node at this address runs a preview release, and did not get the request.
+    Preview(String),
     /// The node may have got the request.
     Unknown(String),
 }
@@ -42,6 +44,11 @@ impl Response {
                     kind: RefusalKind::UNAUTHENTICATED,
                     message: refusal.text,
                 })
+            }
+            AskError::Call(CallError::Older { address, version })
+                if version < VersionRange::SPOKEN.oldest =>
+            {
+                Self::Preview(address)
             }
             AskError::Call(CallError::Older { address, .. }) => Self::TooOld(address),
             AskError::Call(
@@ -77,6 +84,8 @@ pub(crate) struct Failover {
     unavailable: Option<String>,
     /// The address of a node that is too old for it.
     too_old: Option<String>,
+    /// The address of a node that runs a preview release.
+    preview: Option<String>,
     /// Why some node did not answer.
     silent: Option<String>,
 }
@@ -108,6 +117,7 @@ impl Failover {
             | Response::Unknown(text)
             | Response::NotSent(text) => self.silent = Some(text),
             Response::TooOld(address) => self.too_old = Some(address),
+            Response::Preview(address) => self.preview = Some(address),
             Response::Answer(reply) => return Step::End(Box::new(Ok(reply))),
         }
         Step::Next
@@ -131,6 +141,12 @@ impl Failover {
             AdminError::new(ErrorCode::UnknownOutcome, text)
         } else if let Some(text) = self.unavailable {
             AdminError::new(ErrorCode::Unavailable, text)
+        } else if let Some(address) = self.preview {
+            let text = format!(
+                "the node at {address} runs a preview, and {PREVIEW_ADVICE}; until then, use the \
+                 preview's command line"
+            );
+            AdminError::new(ErrorCode::NeedsUpgrade, text)
         } else if let Some(address) = self.too_old {
             let text = format!(
                 "the node at {address} is too old for this: install the new \

@@ -5,6 +5,7 @@
 
 use hedgerow_protocol::{
     AdminReply, AdminRequest, LEVEL_SAFE_DEFAULTS, LevelReport, NodeRefusals, NodeState, NotReady,
+    OLDEST_SERVING_LEVEL,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -78,7 +79,7 @@ pub struct RefusedHost {
 pub struct FeatureLevels {
     /// The level that the cluster has committed to.
     pub feature_level: u16,
-    /// The highest level that any node supports.
+    /// The highest level that any node supports; at most 24 while the cluster is below 24.
     pub newest_level: u16,
     /// The nodes.
     pub nodes: Vec<NodeLevel>,
@@ -176,11 +177,15 @@ impl FeatureLevels {
 impl From<LevelReport> for FeatureLevels {
     fn from(report: LevelReport) -> Self {
         let supported = report.nodes.iter().filter_map(|node| node.level);
-        let newest_level = supported.fold(report.committed, u16::max);
+        let mut newest_level = supported.fold(report.committed, u16::max);
+        if report.committed < OLDEST_SERVING_LEVEL {
+            // No host is connected yet, so none could be checked against a higher level.
+            newest_level = newest_level.min(OLDEST_SERVING_LEVEL);
+        }
         let behind = report
             .nodes
             .iter()
-            .filter(|node| report.committed < newest_level && node.level != Some(newest_level));
+            .filter(|node| report.committed < newest_level && node.level < Some(newest_level));
         let waiting_for = behind.map(|node| node.name.clone()).collect();
         let nodes = report.nodes.iter().map(|node| NodeLevel {
             id: node_id(node.node),

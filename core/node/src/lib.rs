@@ -39,6 +39,7 @@ mod state_format;
 mod stores;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod watch;
 
 pub use admin::peers::dialer::PeerDialer;

@@ -50,6 +50,7 @@ use crate::service::{NodeEndpoint, NodeService};
 use crate::shares::ShareVisitor;
 use crate::start;
 use crate::stores::Stores;
+use crate::upgrade::gate;
 use crate::watch;
 
 /// A running node. Clones share it.
@@ -200,19 +201,20 @@ impl Node {
             admin_state,
             security: Arc::default(),
         }));
-        node.serve();
+        node.serve(options.feature_level);
         if !options.recovery {
             node.spawn_main(recoveries);
         }
         Ok(node)
     }
 
-    fn serve(&self) {
+    fn serve(&self, feature_level: Option<u16>) {
         let inner = &self.0;
         let service = Arc::new(NodeService {
             env: inner.env.clone(),
             record: inner.own.clone(),
             version: inner.config.versions.newest,
+            claimed_level: feature_level,
             stores: Arc::clone(&inner.stores),
             drives: Arc::clone(&inner.drives),
             directory: Arc::clone(inner.groups.directory()),
@@ -362,6 +364,7 @@ impl Node {
             inner.env.halt(reason);
             return Ok(());
         }
+        gate::pass(&inner.env, &inner.groups, &inner.admin_state).await;
         self.spawn_store_reports();
         watch::read_clocks(&inner.env, &inner.groups, inner.own.node).await;
         pools.retain(|(id, _)| inner.stores.all().iter().any(|store| store.id() == *id));

@@ -31,6 +31,8 @@ pub(crate) struct NodeService {
     pub(crate) record: NodeRecord,
     /// The newest protocol version that the node speaks.
     pub(crate) version: u16,
+    /// [`NodeOptions::feature_level`](crate::NodeOptions::feature_level).
+    pub(crate) claimed_level: Option<u16>,
     pub(crate) stores: Arc<Stores>,
     pub(crate) drives: Arc<Drives>,
     pub(crate) directory: Arc<Directory>,
@@ -160,7 +162,9 @@ impl NodeService {
             NodeRequest::Heartbeat { .. } => NodeReply::Alive,
             NodeRequest::Vitals => self.vitals(),
             NodeRequest::Health => self.healthy(),
-            NodeRequest::FeatureLevel => NodeReply::FeatureLevel(self.feature_level()),
+            NodeRequest::FeatureLevel => {
+                NodeReply::FeatureLevel(self.claimed_level.unwrap_or_else(|| self.feature_level()))
+            }
             NodeRequest::Exports => self.exports(None).await,
             NodeRequest::ExportsOf(names) => self.exports(Some(&names)).await,
             NodeRequest::Conditions => self.conditions(),

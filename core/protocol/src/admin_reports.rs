@@ -5,7 +5,9 @@
 use hedgerow_env::{NodeId, StoreId};
 use serde::{Deserialize, Serialize};
 
-use crate::{DiskView, Extensions, FullStatus, NodeState, Residence, RootRefusal};
+use crate::{
+    DiskView, Extensions, FullStatus, NodeState, OLDEST_SERVING_LEVEL, Residence, RootRefusal,
+};
 
 /// Why an operator's request was refused. A number and not an enum, so that a later release can
 /// add kinds; a reader treats one that it does not know as [`RefusalKind::OTHER`].
@@ -183,16 +185,18 @@ pub enum NotReady {
 
 impl LevelReport {
     /// Checks that every node supports `level`. With `ignore_down`, a node that is marked down and
-    /// does not answer is left out.
+    /// does not answer is left out. Below [`OLDEST_SERVING_LEVEL`] no node is marked down, so every
+    /// silent node is left out.
     ///
     /// # Errors
     /// [`NotReady`], naming the nodes.
     pub fn check_ready(&self, level: u16, ignore_down: bool) -> Result<(), NotReady> {
         let (mut older, mut silent) = (Vec::new(), Vec::new());
+        let is_down = |state| state == NodeState::Down || self.committed < OLDEST_SERVING_LEVEL;
         for node in &self.nodes {
             match node.level {
                 Some(own) if own < level => older.push(node.name.as_str()),
-                None if !(ignore_down && node.state == NodeState::Down) => {
+                None if !(ignore_down && is_down(node.state)) => {
                     silent.push(node.name.as_str());
                 }
                 Some(_) | None => {}
@@ -222,8 +226,12 @@ impl LevelReport {
 mod tests {
     use super::*;
 
-    /// Checks level 2 for a node that has it, and a node `b` in this state.
+    /// Checks level 25 for a node that has it, and a node `b` in this state.
     fn check(state: NodeState, level: Option<u16>, ignore_down: bool) -> Result<(), NotReady> {
+        report(24, state, level).check_ready(25, ignore_down)
+    }
+
+    fn report(committed: u16, state: NodeState, level: Option<u16>) -> LevelReport {
         let node = |name: &str, state, level| NodeLevel {
             node: NodeId(1),
             name: name.into(),
@@ -231,25 +239,34 @@ mod tests {
             level,
             extensions: Extensions::default(),
         };
-        let report = LevelReport {
-            committed: 1,
-            nodes: vec![node("a", NodeState::Up, Some(2)), node("b", state, level)],
+        LevelReport {
+            committed,
+            nodes: vec![node("a", NodeState::Up, Some(25)), node("b", state, level)],
             extensions: Extensions::default(),
-        };
-        report.check_ready(2, ignore_down)
+        }
+    }
+
+    #[test]
+    fn a_migration_can_ignore_a_silent_node_that_is_not_marked_down() {
+        let report = report(16, NodeState::Up, None);
+        assert!(matches!(
+            report.check_ready(24, false),
+            Err(NotReady::Silent(_))
+        ));
+        assert_eq!(report.check_ready(24, true), Ok(()));
     }
 
     #[test]
     fn a_level_waits_for_every_node_unless_one_that_is_down_is_ignored() {
         use NodeState::{Down, Up};
-        assert_eq!(check(Up, Some(3), false), Ok(()));
+        assert_eq!(check(Up, Some(26), false), Ok(()));
         assert_eq!(check(Down, None, true), Ok(()));
         for (state, ignore_down) in [(Up, false), (Up, true), (Down, false)] {
             let result = check(state, None, ignore_down);
             assert!(matches!(result, Err(NotReady::Silent(text)) if text.contains("from b ")));
         }
         for state in [Up, Down] {
-            let result = check(state, Some(1), true);
+            let result = check(state, Some(24), true);
             assert!(matches!(result, Err(NotReady::Older(text)) if text.ends_with("on b")));
         }
     }

@@ -6,6 +6,19 @@
 use crate::{GroupBody, RootCommand, RootQuery, RootRequest, ShardCommand, ShardRequest};
 use crate::{PolicyChange, SnapshotCommand, TenancyCommand};
 
+/// The lowest feature level at which a cluster serves: that of release 1.0.0. The nodes of a
+/// cluster below it raise the level by themselves.
+pub const OLDEST_SERVING_LEVEL: u16 = 24;
+
+impl crate::ClusterState {
+    /// Whether the cluster is known to have reached [`OLDEST_SERVING_LEVEL`]. Only tasks that start
+    /// before a node's gate need to ask.
+    #[must_use]
+    pub const fn is_migrated(&self) -> bool {
+        self.feature_level >= OLDEST_SERVING_LEVEL
+    }
+}
+
 /// The feature level that brought disk options and client reports.
 pub const LEVEL_DISK_OPTIONS: u16 = 2;
 

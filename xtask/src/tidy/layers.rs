@@ -47,7 +47,7 @@ const STACKS: &[Stack] = &[
             "config error control inspector forwarding reserve state_format marker stores pools
             bootstrap recovery holding shares:Shares gateways pair roles:Running objects:Objects
             mirroring:MirrorDriver compaction drives:Drives drive_watch conditions:Conditions watch
-            metrics admin refresh removal rollback service start node:Node .",
+            metrics admin refresh removal rollback service start upgrade node:Node .",
     },
     Stack {
         folder: "core/node/src/admin/",

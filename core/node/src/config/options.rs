@@ -33,6 +33,10 @@ pub struct NodeOptions {
     pub takeover: Takeover,
     /// Gets the node a certificate if `certified` is an id that it had with an earlier first pool.
     pub enrolment: Option<Arc<dyn Enrolment>>,
+    /// For tests of the migration: the node reports this as the highest feature level that it knows.
+    /// A cluster with such a seed forms at this level. Below level 24 it then waits at the gate
+    /// until the node is started without the option.
+    pub feature_level: Option<u16>,
 }
 
 impl NodeOptions {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{join, join_all};
 use hedgerow_env::NodeId;
-use hedgerow_net::{GroupClient, Peer};
+use hedgerow_net::{GroupClient, PREVIEW_ADVICE, Peer};
 use hedgerow_protocol::{AdminRequest, GroupRecord, NodeRequest, decode};
 
 use super::stopped_groups;
@@ -33,10 +33,20 @@ pub(crate) fn is_behind_small_mtu(groups: &GroupClient) -> bool {
 /// Probes the members of every group. `None` if each group has a majority that answers and is intact.
 pub(crate) async fn advice(groups: &GroupClient) -> Option<String> {
     let (damage, absence) = join(stopped_groups::advice(groups), absent_nodes(groups)).await;
-    absence
-        .into_iter()
-        .chain(damage)
-        .reduce(|first, second| format!("{first}; {second}"))
+    // A node that runs a preview does not answer either, but calls for no recovery.
+    let all = absence.into_iter().chain(damage);
+    preview_advice(groups).or_else(|| all.reduce(|first, second| format!("{first}; {second}")))
+}
+
+/// Names the nodes that this node has refused because they run a preview, and says what to do.
+pub(crate) fn preview_advice(groups: &GroupClient) -> Option<String> {
+    let view = groups.directory().view();
+    let name = |(node, address): (NodeId, String)| {
+        view.record(node)
+            .map_or(address, |record| record.name.clone())
+    };
+    let names = Vec::from_iter(groups.rpc().previews().into_iter().map(name)).join(", ");
+    (!names.is_empty()).then(|| format!("a preview runs on {names}, and {PREVIEW_ADVICE}"))
 }
 
 async fn absent_nodes(groups: &GroupClient) -> Option<String> {

@@ -58,13 +58,10 @@ pub(crate) fn vitals(env: &Env, stores: &Stores, directory: &Directory) -> Vital
 
 /// Reads the peers' clocks once, so that the first request after a start finds the cluster's time.
 pub(crate) async fn read_clocks(env: &Env, groups: &GroupClient, own: NodeId) {
-    let view = groups.cluster_view(REPORT_TIMEOUT).await;
-    let view = view.unwrap_or_else(|_| groups.directory().view());
-    if view.state.can_heal() {
-        // Only its choice of peers is used, so its time-out does not matter.
-        let peers = Watcher::new(own, PERIOD).peers(&view);
-        round(env, groups, &view, &peers, &mut Clocks::new(own)).await;
-    }
+    let view = groups.directory().view();
+    // Only its choice of peers is used, so its time-out does not matter.
+    let peers = Watcher::new(own, PERIOD).peers(&view);
+    round(env, groups, &view, &peers, &mut Clocks::new(own)).await;
 }
 
 /// Sends each of `peers` a heartbeat, and sets the cluster's time by their answers.
@@ -101,7 +98,7 @@ pub(crate) async fn watch_peers(
         env.sleep_until(began + PERIOD).await;
         began = env.now();
         let view = groups.directory().view();
-        if !view.state.can_heal() {
+        if !view.state.is_migrated() {
             continue;
         }
         let peers = watcher.peers(&view);

@@ -1,7 +1,8 @@
 //! Reports the feature levels of the nodes, and raises the cluster's.
 //!
 //! Invariant: a level is proposed only after every node that the root lists has reported it, except
-//! nodes that are down and that the operator chose to ignore.
+//! nodes that are down and that the operator chose to ignore. A migration ends at
+//! [`OLDEST_SERVING_LEVEL`], whatever level is requested.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use futures_util::future::join_all;
 use hedgerow_net::{FinaliseError, GroupError, Peer};
 use hedgerow_protocol::{
     AdminReply, Extensions, LevelReport, NodeLevel, NodeRecord, NodeRefusals, NodeReply,
-    NodeRequest, NotReady, RefusalKind, Roles,
+    NodeRequest, NotReady, OLDEST_SERVING_LEVEL, RefusalKind, Roles,
 };
 
 use super::Nodes;
@@ -20,7 +21,7 @@ use crate::control::AdminError;
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Nodes {
-    pub(in crate::admin) async fn levels(&self) -> Result<LevelReport, AdminError> {
+    pub(crate) async fn levels(&self) -> Result<LevelReport, AdminError> {
         let committed = self.groups.feature_level(GROUP_TIMEOUT).await?;
         let nodes = self.cluster.topology().await?.nodes;
         let ask = |node: NodeRecord| async move {
@@ -69,6 +70,10 @@ impl Nodes {
         ignore_down: bool,
     ) -> Result<AdminReply, AdminError> {
         let mut report = self.levels().await?;
+        let level = match report.committed < OLDEST_SERVING_LEVEL {
+            true => level.min(OLDEST_SERVING_LEVEL),
+            false => level,
+        };
         if report.committed < level {
             report.check_ready(level, ignore_down).map_err(not_ready)?;
             let finalised = self.groups.finalise(level, GROUP_TIMEOUT).await;

@@ -144,6 +144,9 @@ impl PeerClients {
                 return Err(refusal(RefusalKind::INVALID, &refused.text));
             }
             Err(CallError::Refused(refused)) => refused.text,
+            Err(CallError::Older { .. }) => {
+                "it runs a preview release, and mirrors need 1.0.0 or later on both sides".into()
+            }
             Err(CallError::Unreachable { reason, .. } | CallError::Unknown { reason, .. }) => {
                 reason
             }

@@ -1,8 +1,9 @@
 //! The RPC endpoint for operators' requests. It is open from the node's start, and until the node
 //! serves it tells callers and the log what the node is waiting for.
 //!
-//! Invariants: a request that arrives before then changes nothing, and its answer says so; a caller's
-//! principal comes from its connection, and one without a certificate can only ask to join.
+//! Invariants: a request that arrives before then changes nothing, and its answer says so, except
+//! `cluster upgrade` during a migration; a caller's principal comes from its connection, and one
+//! without a certificate can only ask to join.
 //! Does not: answer requests itself (`AdminService` does).
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -58,6 +59,8 @@ pub(crate) struct AdminState {
 struct ServiceSlot {
     waits_for: Option<String>,
     admin: Option<Arc<AdminService>>,
+    /// Answers `cluster upgrade`, and nothing else, while the cluster is migrated.
+    upgrades: Option<Arc<AdminService>>,
 }
 
 impl AdminState {
@@ -65,6 +68,7 @@ impl AdminState {
         let state = ServiceSlot {
             waits_for: Some("opening the metadata".into()),
             admin: None,
+            upgrades: None,
         };
         Self {
             env,
@@ -99,6 +103,21 @@ impl AdminState {
         let mut state = self.state();
         state.waits_for = None;
         state.admin = Some(admin);
+        state.upgrades = None;
+    }
+
+    /// Until the node serves, `admin` answers the requests of `cluster upgrade`.
+    pub(crate) fn answer_upgrades_with(&self, admin: Arc<AdminService>) {
+        self.state().upgrades = Some(admin);
+    }
+
+    /// The service that answers `request` now.
+    fn service_for(&self, request: &AdminRequest) -> Option<Arc<AdminService>> {
+        let state = self.state();
+        match &state.upgrades {
+            Some(upgrades) => is_upgrade(request).then(|| Arc::clone(upgrades)),
+            None => state.admin.clone(),
+        }
     }
 
     /// The service and the signer, once the node has both.
@@ -182,8 +201,12 @@ impl AdminState {
                     .await;
             }
             let wants_advice = quorum::is_advised(&request);
-            let mut reply = match self.service() {
+            let mut reply = match self.service_for(&request) {
                 Some(admin) => AdminService::reply(&admin, principal, request).await,
+                // The reason is the advice already.
+                None if !self.groups.rpc().previews().is_empty() => {
+                    return AdminReply::TryAgain(self.why_closed());
+                }
                 None => AdminReply::TryAgain(self.why_closed()),
             };
             if let AdminReply::TryAgain(text) = &mut reply
@@ -237,13 +260,21 @@ fn unwrapped(request: AdminRequest) -> Option<AdminRequest> {
     }
 }
 
+fn is_upgrade(request: &AdminRequest) -> bool {
+    matches!(
+        unwrapped(request.clone()),
+        Some(AdminRequest::ReportLevels | AdminRequest::Finalise { .. })
+    )
+}
+
 impl ControlSlot for AdminState {
     fn control(&self) -> Option<Arc<dyn ControlPlane>> {
         Some(self.service()?)
     }
 
     fn waits_for(&self) -> Option<String> {
-        self.state().waits_for.clone()
+        let reason = self.state().waits_for.clone()?;
+        Some(quorum::preview_advice(&self.groups).unwrap_or(reason))
     }
 }
 
