@@ -160,6 +160,10 @@ const fn explain_other(condition: &Condition) -> (&'static str, &'static str) {
             "it is retried. If `hedgerow disk damage` lists data, start its nodes, overwrite it or \
              accept its loss",
         ),
+        ConditionCause::PREVIEW => (
+            "a member runs a preview release",
+            "the cluster is migrated, with no rollback: stop that node, and start the new build on it",
+        ),
         _ => ("hosts wait or fail", "see the node's log"),
     }
 }
@@ -220,6 +224,7 @@ fn alert(condition: &Condition) -> Alert {
         }
         (None, ConditionCause::REPLICA_DAMAGED) => (AlertKind::ReplicaDamaged, node, text),
         (None, ConditionCause::MTU) => (AlertKind::MtuMismatch, node, text),
+        (None, ConditionCause::PREVIEW) => (AlertKind::UpgradeUnfinished, node, text),
         (None, ConditionCause::ADDRESS) => (AlertKind::PairAddress, node, text),
         (None, ConditionCause::DATA_DIRECTORY) => (AlertKind::DataDirectoryFull, node, text),
         (None, ConditionCause::DRIVE_HUNG) => (AlertKind::DriveHung, node, text),

@@ -181,6 +181,17 @@ mod tests {
         Err(failover.into_error().code)
     }
 
+    #[test]
+    fn a_preview_is_passed_over_and_explained() {
+        let (address, version) = ("n1".into(), 26);
+        let refused = AskError::Call(CallError::Older { address, version });
+        let mut failover = Failover::new(&DELETE);
+        assert_eq!(failover.step(Response::of(Err(refused))), Step::Next);
+        let error = failover.into_error();
+        assert_eq!(error.code, ErrorCode::NeedsUpgrade);
+        assert!(error.to_string().contains(PREVIEW_ADVICE), "{error}");
+    }
+
     fn lost() -> Response {
         Response::Unknown("n1: no answer".into())
     }

@@ -34,6 +34,7 @@ mod lifecycle;
 mod logins;
 mod metadata_damage;
 mod metrics;
+mod migration;
 mod mirror_advice;
 mod mirror_buckets;
 mod mirror_containers;

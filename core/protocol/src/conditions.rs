@@ -67,6 +67,8 @@ impl ConditionCause {
     pub const JOB: Self = Self(210);
     /// A disk may lack writes that were acknowledged. The root stores that; no node reports it.
     pub const WRITES_MISSING: Self = Self(200);
+    /// A node runs a preview release, so the others refuse its connections.
+    pub const PREVIEW: Self = Self(220);
 
     /// The causes that this release knows, with their names in JSON and metrics.
     pub const NAMED: &[(Self, &str)] = &[

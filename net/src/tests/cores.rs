@@ -231,6 +231,42 @@ fn verdicts(caller: Introduction, called: Introduction, expected: u64) -> (Verdi
 }
 
 #[test]
+fn a_preview_is_refused_with_advice_that_fits_a_node_or_a_client() {
+    let refusal = |identity| {
+        let from = introduced(
+            identity,
+            VersionRange {
+                oldest: 1,
+                newest: 26,
+            },
+        );
+        let own = introduced(member(1), VersionRange::SPOKEN);
+        let (reply, agreement) = answer(
+            own,
+            &Hello {
+                from,
+                expected: None,
+            },
+            &|_| None,
+        );
+        assert_eq!(
+            (reply.judgement.verdict, agreement),
+            (Verdict::Version, None)
+        );
+        reply.judgement.text
+    };
+    assert!(refusal(member(2)).contains(crate::PREVIEW_ADVICE));
+    let client = Identity {
+        cluster: None,
+        node: NodeId(2),
+        stores: Vec::new(),
+        roles: crate::RoleSet::CLIENT,
+        address: String::new(),
+    };
+    assert!(refusal(client).contains("must run 1.0.0 or later"));
+}
+
+#[test]
 fn both_sides_of_a_handshake_come_to_their_own_verdict() {
     let in_cluster = |number, cluster: Option<u128>| {
         let identity = Identity {

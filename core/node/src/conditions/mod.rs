@@ -118,6 +118,7 @@ impl Conditions {
         all.extend(drive_watch::condition(&self.stores, name));
         all.extend(locked(&self.data_directory).and_then(|space| space.condition(name)));
         all.extend(black_holes(groups, name));
+        all.extend(previews(groups));
         all.extend(running.pair().and_then(|pair| pair.condition(name)));
         let mut of_disks = (running.proxy()).map_or_else(Vec::new, |proxy| proxy.conditions(name));
         if let Some(recoveries) = self.recoveries.get() {
@@ -198,6 +199,15 @@ pub(crate) fn black_holes(groups: &GroupClient, name: &str) -> Vec<Condition> {
     };
     let found = groups.rpc().black_holes().into_iter();
     found.filter_map(condition).collect()
+}
+
+/// A condition of each member that this node has refused because it runs a preview.
+fn previews(groups: &GroupClient) -> Vec<Condition> {
+    let view = groups.directory().view();
+    let found = groups.rpc().previews().into_iter();
+    let members = found.filter_map(|(node, _)| view.record(node));
+    let conditions = members.map(|it| Condition::new(ConditionCause::PREVIEW, &it.name, 0, ""));
+    conditions.collect()
 }
 
 /// Keeps one of the conditions of each disk; worst first.

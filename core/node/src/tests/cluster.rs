@@ -175,6 +175,8 @@ pub(super) struct Cluster {
     clock_offsets: ClockOffsets,
     /// What the nodes speak that are started from now on.
     pub(super) versions: VersionRange,
+    /// The feature level that they report instead of their own.
+    pub(super) feature_level: Option<u16>,
     /// The numbers of their seeds.
     pub(super) seed_nodes: std::ops::RangeInclusive<u64>,
     /// Their journals take the largest blob.
@@ -203,6 +205,7 @@ impl Cluster {
             network,
             clock_offsets: Arc::default(),
             versions: VersionRange::SPOKEN,
+            feature_level: None,
             seed_nodes: 1..=3,
             is_large: false,
             large_pool_bytes: 512 << 20,
@@ -329,6 +332,7 @@ impl Cluster {
             nfs: self.nfs.clone(),
             takeover: self.takeover,
             recovery: self.recovery,
+            feature_level: self.feature_level,
             ..crate::NodeOptions::default()
         };
         let node = Node::start_with(env, config, options).await?;

@@ -12,7 +12,6 @@ use hedgerow_protocol::{
 
 use super::RecoveryError;
 use super::reconcile::Work;
-use crate::root::RootMachine;
 use crate::root::recovery::{KeptDisk, bar_hosts};
 use crate::shard::{damage, recovery as shard};
 
@@ -29,7 +28,6 @@ pub(super) async fn write(
     let (mut disks, mut changed, mut room) = (Vec::new(), Vec::new(), RANGES_MAX);
     let (index, mut warnings) = (work.next_index(), warnings(work));
     let mut uncounted = Vec::new();
-    let level = work.root.read(RootMachine::feature_level).await?;
     for disk in work.disks.disks.values() {
         let record = &disk.rules.record;
         (work.at.progress)(format!("checking {}", record.name));
@@ -46,7 +44,7 @@ pub(super) async fn write(
         if lost_bytes > 0 && work.with_logs.contains(&record.disk) {
             warnings.push(RecoveredDisk::log_warning(&record.name));
         }
-        uncounted.extend(has_uncounted_loss(work, record.disk, level).then(|| record.label()));
+        uncounted.extend(has_uncounted_loss(work, record.disk).then(|| record.label()));
         lost.truncate(room.min(DISK_RANGES_MAX));
         room -= lost.len();
         changed.extend(is_possibly_stale.then(|| record.clone()));
@@ -105,8 +103,9 @@ fn lacks_log_blobs(work: &Work<'_>, disk: VirtualDiskId) -> bool {
 }
 
 /// Below level 25 a log's floors may be too low, and its replay marks what they leave undecided.
-fn has_uncounted_loss(work: &Work<'_>, disk: VirtualDiskId, level: u16) -> bool {
-    let has_old_log = level < LEVEL_SAFE_DEFAULTS && work.with_logs.contains(&disk);
+fn has_uncounted_loss(work: &Work<'_>, disk: VirtualDiskId) -> bool {
+    let has_old_log =
+        work.disks.former_level < LEVEL_SAFE_DEFAULTS && work.with_logs.contains(&disk);
     has_old_log || lacks_log_blobs(work, disk) || work.unplaced.iter().any(|it| it.disk == disk)
 }
 

@@ -87,6 +87,8 @@ pub(crate) struct Refounded {
     pub(crate) unknown: usize,
     /// Every writer of the former cluster is at or below it.
     pub(crate) highest_writer: WriterId,
+    /// The feature level of the former cluster. The new one has this build's.
+    pub(crate) former_level: u16,
 }
 
 pub(super) fn edit<T>(
@@ -110,6 +112,7 @@ pub(crate) fn refound(
     founding: &Founding,
     traces: &Traces,
 ) -> Result<Refounded, StateError> {
+    let former_level = RootMachine::feature_level(state)?;
     let feature_level = FEATURE_LEVEL;
     RootMachine::apply_commands(state, index, &[RootCommand::Finalise { feature_level }])?;
     edit(state, index, |state| {
@@ -129,6 +132,7 @@ pub(crate) fn refound(
         let mut done = Refounded {
             unknown: drop_unknown_disks(state, index, traces)?,
             highest_writer: raise_counters(state, traces)?,
+            former_level,
             ..Refounded::default()
         };
         reconcile_disks(state, index, (founding.is_complete, traces), &mut done)?;

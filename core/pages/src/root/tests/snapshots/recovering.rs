@@ -19,6 +19,14 @@ fn recover(root: &mut Root, traces: &Traces) -> Refounded {
 }
 
 #[test]
+fn a_recovery_raises_the_level_and_reports_by_the_former_one() {
+    let (mut root, _) = cluster();
+    root.run(RootCommand::Finalise { feature_level: 24 });
+    assert_eq!(recover(&mut root, &Traces::default()).former_level, 24);
+    assert_eq!(recover(&mut root, &Traces::default()).former_level, 25);
+}
+
+#[test]
 fn a_finished_revert_is_remembered_from_level_25_on() {
     let (mut root, a) = cluster();
     let one = root.snapshot(&a, "one");
