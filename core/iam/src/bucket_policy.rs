@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_env::TenantId;
-use hedgerow_protocol::{AccessKeyView, LEVEL_APPLICATIONS, LEVEL_OBJECTS};
+use hedgerow_protocol::AccessKeyView;
 use serde_json::Value;
 
 use crate::condition::Condition;
@@ -25,7 +25,6 @@ pub struct BucketPolicy {
     tenants: BTreeMap<String, TenantId>,
     /// The ids of the keys that it admits, by `TENANT/KEY`; `None` if an earlier release stored it.
     keys: Option<BTreeMap<String, String>>,
-    needed_level: u16,
 }
 
 /// A statement with its principals.
@@ -66,18 +65,10 @@ impl BucketPolicy {
                 statement,
             });
         }
-        // An older gateway could not read it, and would refuse every request.
-        let is_new =
-            text.contains("\"ID\"") || grants.iter().any(|one| one.statement.has_variables());
         Ok(Self {
             grants,
             tenants: BTreeMap::new(),
             keys: None,
-            needed_level: if is_new {
-                LEVEL_APPLICATIONS
-            } else {
-                LEVEL_OBJECTS
-            },
         })
     }
 
@@ -134,12 +125,6 @@ impl BucketPolicy {
             }
         }
         Ok(())
-    }
-
-    /// The feature level at which every gateway can read it.
-    #[must_use]
-    pub fn needed_level(&self) -> u16 {
-        self.needed_level
     }
 
     /// The names of the tenants among its principals.

@@ -24,7 +24,7 @@ pub use action::Action;
 pub use bucket_policy::{BucketPolicy, POLICY_BYTES_MAX, account_name, key_path};
 pub use caller::{Caller, CredentialError};
 pub use error::PolicyError;
-pub use limits::{KEY_POLICY_BYTES_MAX, checked_limits, level_of_limits};
+pub use limits::{KEY_POLICY_BYTES_MAX, checked_limits};
 pub use pattern::is_like;
 pub use query::{Fact, FactValue, Facts, HEADERS, Query, Verdict};
 pub use session::{SessionRequest, TemporaryCredentials, is_session_token, key_of_session};

@@ -3,9 +3,7 @@
 //! Invariant: limits only take away. A query must pass each of them, and then the bucket's own
 //! rules as well.
 
-use hedgerow_protocol::{
-    KEY_LIMITS_BYTES_MAX, KeyLimits, LEVEL_APPLICATIONS, LEVEL_CORRUPTION, WebTrust, encode,
-};
+use hedgerow_protocol::{KEY_LIMITS_BYTES_MAX, KeyLimits, WebTrust, encode};
 
 use crate::error::Result;
 use crate::pattern::{Names, VALUE_BYTES_MAX};
@@ -17,8 +15,6 @@ use crate::{Action, Query, Verdict, is_like};
 pub const KEY_POLICY_BYTES_MAX: usize = 3072;
 /// Most bytes of a policy as it is written, so that a huge one is refused before it is parsed.
 const WRITTEN_BYTES_MAX: usize = 64 << 10;
-/// The feature level from which every gateway skips the conditions of another service's statement.
-const LEVEL_FOREIGN_CONDITIONS: u16 = LEVEL_CORRUPTION;
 
 /// Who wrote a policy.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -132,18 +128,6 @@ pub(crate) fn checked_policy(text: &str, author: Author) -> Result<String> {
         })?;
     }
     Ok(without_white_space(text))
-}
-
-/// The feature level at which every gateway can read a key or a session that has this `policy`.
-#[must_use]
-pub fn level_of_limits(policy: Option<&str>) -> u16 {
-    // A policy that cannot be parsed needs no level: its check refuses it.
-    let parse = |text: &str| statement::parse(text.trim_start_matches('\u{feff}')).ok();
-    let statements = policy.and_then(parse).unwrap_or_default();
-    match statements.iter().any(|one| one.has_foreign_conditions) {
-        true => LEVEL_FOREIGN_CONDITIONS,
-        false => LEVEL_APPLICATIONS,
-    }
 }
 
 /// Works on the text, because a parsed object would lose a member whose name is repeated.

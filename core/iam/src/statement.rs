@@ -23,8 +23,6 @@ pub(crate) struct Statement {
     /// The first resource that is none of S3's.
     foreign_resource: Option<String>,
     pub(crate) conditions: Vec<Condition>,
-    /// It allows no S3 action, and its conditions were dropped because they are not understood.
-    pub(crate) has_foreign_conditions: bool,
 }
 
 /// Those that are listed, or all others.
@@ -151,11 +149,11 @@ impl Statement {
             resources: Choice::of("Resource", written, resources)?,
             foreign_resource,
             conditions: Vec::new(),
-            has_foreign_conditions: false,
         };
         match document.condition.parse() {
             Ok(conditions) => statement.conditions = conditions,
-            Err(_) if statement.allows_no_known_action() => statement.has_foreign_conditions = true,
+            // Another service's conditions are not understood, and cannot matter.
+            Err(_) if statement.allows_no_known_action() => {}
             Err(error) => return Err(error),
         }
         Ok(statement)
@@ -178,11 +176,6 @@ impl Statement {
     pub(crate) fn uses(&self, variable: Variable) -> bool {
         self.patterns().any(|pattern| pattern.uses(variable))
             || self.conditions.iter().any(|one| one.tests(variable))
-    }
-
-    /// Whether it has a policy variable, or tests the id of the caller's key.
-    pub(crate) fn has_variables(&self) -> bool {
-        self.patterns().any(|pattern| pattern.text().contains("${")) || self.uses(Variable::KeyId)
     }
 
     /// Refuses a resource that is none of S3's, unless it `is_harmless`.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::Action::{self, *};
 use crate::{
     Caller, CredentialError, Fact, FactValue, Facts, PolicyError, Query, SessionRequest, Verdict,
-    checked_limits, level_of_limits,
+    checked_limits,
 };
 
 const NOW: WallTime = WallTime(1_000_000);
@@ -151,9 +151,6 @@ fn the_conditions_of_another_services_allow_are_skipped() {
         assert!(may(&caller, GetObject, "lake/table/a"));
         assert!(!may(&caller, GetObject, "lake/other"));
     }
-    let plain = json!({ "Statement": [table, allowing("kms:Decrypt", "*")] }).to_string();
-    let levels = [None, Some(plain.as_str()), Some(policy.as_str())].map(level_of_limits);
-    assert_eq!(levels, [22, 22, 24]);
 }
 
 #[test]

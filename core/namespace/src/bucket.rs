@@ -70,7 +70,6 @@ impl Bucket {
     /// Has the events of its changes name this request. `origin` runs only if there may be any.
     #[must_use]
     pub fn attributed_to(mut self, origin: impl FnOnce() -> EventOrigin) -> Self {
-        // Only a holder at the feature level of that document understands an origin.
         let has_rules = self.config.documents.contains_key(events::DOCUMENT);
         self.origin = has_rules.then(|| origin().into());
         self
@@ -86,7 +85,7 @@ impl Bucket {
         }
     }
 
-    /// Its undelivered events. It needs feature level 22.
+    /// Its undelivered events.
     pub async fn event_queue(&self) -> Result<EventQueueStatus, ObjectError> {
         ask!(self, ObjectAction::EventQueue, ObjectReply::EventQueue(status) => *status)
     }

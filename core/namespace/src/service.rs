@@ -101,12 +101,6 @@ pub trait ObjectService: Send + Sync {
     /// The classes of service, by name.
     fn classes(&self) -> Answer<Vec<ClassRecord>>;
 
-    /// Refuses, with the advice to upgrade, unless the cluster has this feature level.
-    fn check_level(&self, needed: u16) -> Answer<()> {
-        let text = format!("this needs feature level {needed}");
-        Box::pin(std::future::ready(Err(ObjectError::Invalid(text))))
-    }
-
     /// The form in which a bucket's key is stored, under a master key of the key service.
     fn wrap_bucket_key(&self, _key: Secret) -> Answer<String> {
         Box::pin(std::future::ready(Err(ObjectError::Key(

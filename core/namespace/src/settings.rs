@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_iam::{BucketPolicy, POLICY_BYTES_MAX, PolicyError, key_path};
 use hedgerow_protocol::{
-    BucketConfig, ExpiryRule, LEVEL_APPLICATIONS, LEVEL_OBJECTS, NotificationRule,
-    OBJECT_KEY_BYTES_MAX, ObjectError, Versioning, check_label,
+    BucketConfig, ExpiryRule, NotificationRule, OBJECT_KEY_BYTES_MAX, ObjectError, Versioning,
+    check_label,
 };
 use serde_json::json;
 
@@ -66,9 +66,6 @@ impl Bucket {
         let present = present.and_then(|text| BucketPolicy::parse(text).ok());
         let present = present.as_ref();
         policy.check_replacing(&self.entry().disk.record.name, present)?;
-        if policy.needed_level() > LEVEL_OBJECTS {
-            (self.store().service().check_level(policy.needed_level())).await?;
-        }
         let tenants = self.tenant_ids(&policy, present).await?;
         let documents = [
             (POLICY.to_owned(), text.to_owned()),
@@ -146,8 +143,6 @@ impl Bucket {
     /// # Errors
     /// [`ObjectError`].
     pub async fn set_lifecycle(&self, mut rules: Vec<ExpiryRule>) -> Result<(), ObjectError> {
-        // An older gateway would report that there are no rules.
-        (self.store().service().check_level(LEVEL_APPLICATIONS)).await?;
         rules.iter_mut().for_each(|it| self.give_id(&mut it.id));
         check_lifecycle(&rules).map_err(ObjectError::Invalid)?;
         let edit = |config: &mut BucketConfig| {
@@ -178,7 +173,6 @@ impl Bucket {
         if wanted.rules.is_empty() && present.rules.is_empty() {
             return Ok(());
         }
-        (self.store().service().check_level(LEVEL_APPLICATIONS)).await?;
         // A rule whose destination has gone must not keep the other rules from being edited.
         let mut missing = self.missing_destinations(&wanted).await?;
         missing.retain(|name| !present.destinations().contains(name.as_str()));
@@ -202,7 +196,6 @@ impl Bucket {
     /// # Errors
     /// [`ObjectError`].
     pub async fn set_event_queue_limit(&self, limit: u32) -> Result<(), ObjectError> {
-        (self.store().service().check_level(LEVEL_APPLICATIONS)).await?;
         (self.edit_notifications(|settings| settings.queue_limit = limit)).await
     }
 

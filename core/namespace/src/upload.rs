@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use hedgerow_env::BoxFuture;
 use hedgerow_protocol::{
-    Attributes, BODY_BYTES_MAX, Content, LEVEL_SSE, OBJECT_PIECE_BYTES, ObjectAction, ObjectError,
+    Attributes, BODY_BYTES_MAX, Content, OBJECT_PIECE_BYTES, ObjectAction, ObjectError,
     ObjectReply, TransferId,
 };
 use md5::{Digest as _, Md5};
@@ -155,12 +155,10 @@ impl Staging {
             let stage = match self.stage.id {
                 Some(stage) => stage,
                 None => {
-                    let (size, service) = (self.announced, bucket.store().service());
+                    let size = self.announced;
                     let action = match self.key.take() {
-                        Some(key) if service.check_level(LEVEL_SSE).await.is_ok() => {
-                            ObjectAction::BeginFor { key, size }
-                        }
-                        _ => ObjectAction::Begin { size },
+                        Some(key) => ObjectAction::BeginFor { key, size },
+                        None => ObjectAction::Begin { size },
                     };
                     match bucket.call(action, Bytes::new()).await? {
                         (ObjectReply::Stage(stage), _) => *self.stage.id.insert(stage),

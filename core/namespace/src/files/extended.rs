@@ -1,5 +1,4 @@
-//! The requests of a [`FileSystem`] that need feature level 15: extended attributes, preallocation
-//! and holes. The gateway checks the level.
+//! The requests of a [`FileSystem`] on extended attributes, preallocation and holes.
 
 use std::ops::Range;
 

@@ -68,22 +68,19 @@ impl Revocations {
         }
     }
 
-    /// Whether the next holder may be of a release that keeps no log.
+    /// Whether a holder of a release that keeps no log may have served since it was stored.
     pub(crate) fn is_provisional(&self) -> bool {
         self.extensions.get(TAG_PROVISIONAL).is_some()
     }
 
     /// For a holder that loads it in `term`. Returns whether it has changed.
-    pub(crate) fn take_over(&mut self, term: u64, is_provisional: bool) -> bool {
+    pub(crate) fn take_over(&mut self, term: u64) -> bool {
         let may_have_gap = self.is_provisional();
         if may_have_gap {
             self.forgotten = self.forgotten.max(term);
         }
-        match is_provisional {
-            true => self.extensions.set(TAG_PROVISIONAL, Vec::new()),
-            false => self.extensions.remove(TAG_PROVISIONAL),
-        }
-        may_have_gap || is_provisional
+        self.extensions.remove(TAG_PROVISIONAL);
+        may_have_gap
     }
 
     /// The term of the newest change.
@@ -122,7 +119,7 @@ impl Revocations {
     }
 
     /// How many of the listed changes came after `position`.
-    pub(crate) fn changes_after(&self, position: u64) -> usize {
+    fn changes_after(&self, position: u64) -> usize {
         let later = self.changed.iter().filter(|(_, term)| *term > position);
         later.count()
     }
@@ -230,11 +227,11 @@ mod tests {
     #[test]
     fn a_log_that_an_earlier_release_may_have_ignored_vouches_for_no_snapshot_before() {
         let mut log = Revocations::default();
-        assert!(log.take_over(1, true));
+        log.extensions.set(TAG_PROVISIONAL, Vec::new());
         let before = log.position();
-        assert!(log.take_over(5, false));
+        assert!(log.take_over(5));
         let after = log.position();
-        assert!(!log.take_over(7, false));
+        assert!(!log.take_over(7));
         assert_eq!(log.rewind(after, 8), Voided::Nothing);
         assert_eq!(log.rewind(before, 8), Voided::All);
     }

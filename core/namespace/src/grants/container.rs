@@ -140,14 +140,6 @@ impl ContainerSettings {
         ]
     }
 
-    /// Without what has no bearing on access.
-    pub(super) fn only_grants(mut self) -> Self {
-        self.metadata.retain(|name, _| is_grant(name));
-        (self.modified, self.owner) = (WallTime::default(), None);
-        self.keys_set_after.clear();
-        self
-    }
-
     /// With only the grants that `other` has too.
     pub(super) fn intersected(&self, other: &Self) -> Self {
         let ([read, write], [other_read, other_write]) = (self.lists(), other.lists());

@@ -133,21 +133,6 @@ impl AccessRows {
         self.log.as_ref().is_some_and(|log| log.given_to == clone.0)
     }
 
-    /// Whether taking these rows from `snapshot` would undo a change that is known.
-    #[must_use]
-    pub fn have_changed_since(&self, snapshot: &Self) -> bool {
-        let guards = |config: &BucketConfig| {
-            let mut documents = config.documents.clone();
-            documents.retain(|name, _| !matches!(name.as_str(), "s3.tags" | "s3.lifecycle"));
-            documents.remove(container::DOCUMENT);
-            documents.remove(events::DOCUMENT);
-            let container = ContainerSettings::of(config).only_grants();
-            (config.versioning, documents, container)
-        };
-        guards(&self.config) != guards(&snapshot.config)
-            || (self.log.as_ref()).is_some_and(|log| log.changes_after(snapshot.position) > 0)
-    }
-
     /// What to tell whoever gives the bucket `name` the objects of `snapshot`, if that voids ACLs.
     #[must_use]
     pub fn voided_acls_warning(&self, snapshot: &Self, name: &str) -> Option<String> {

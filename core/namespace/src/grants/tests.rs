@@ -58,7 +58,6 @@ fn a_clone_grants_only_what_both_the_snapshot_and_its_parent_grant() {
     assert!(!config.documents.contains_key(CORS));
     let metadata = ContainerSettings::of(&config).metadata;
     assert_eq!(Vec::from_iter(metadata.keys()), ["colour"]);
-    assert!(closed.have_changed_since(&open) && !open.have_changed_since(&open));
 }
 
 #[test]
@@ -175,8 +174,11 @@ fn a_secondary_gets_no_grant_and_a_failback_keeps_those_of_the_original() {
     let sent = mirror::without_grants(&original);
     assert_eq!(Vec::from_iter(sent.documents.keys()), ["swift.container"]);
     let settings = ContainerSettings::of(&sent);
-    assert_eq!(settings.get("colour"), Some("red"));
-    assert_eq!(settings.only_grants(), ContainerSettings::default());
+    let expected = ContainerSettings {
+        metadata: [("colour".into(), "red".into())].into(),
+        ..ContainerSettings::default()
+    };
+    assert_eq!(settings, expected);
     // Also if the peer sends its grants.
     assert_eq!(mirror::merged(&empty, &original), sent);
 

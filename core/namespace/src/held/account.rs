@@ -213,8 +213,7 @@ impl Holder {
         set_doubt(true);
         let mut changes = vec![(Table::Config.prefix(), RowChange::Put(value))];
         // No version had a lock until now, so there is nothing to scan for.
-        let is_indexed =
-            config.has_object_lock() && !before.has_object_lock() && self.ledger.keeps_guards();
+        let is_indexed = config.has_object_lock() && !before.has_object_lock();
         changes.extend(is_indexed.then(|| self.lock_index_row(self.geometry.partitions)));
         let stored = self.change_rows(FIRST_PARTITION, changes).await;
         if stored.is_ok() {

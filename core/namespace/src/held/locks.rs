@@ -30,8 +30,6 @@ const INDEX_TIMEOUT: Duration = Duration::from_secs(4);
 #[derive(Default)]
 pub(super) struct LockIndex {
     partitions_done: u16,
-    /// Somebody has asked for the locks, which shows that the feature level has the index.
-    is_wanted: bool,
 }
 
 impl Holder {
@@ -64,9 +62,7 @@ impl Holder {
     }
 
     pub(super) fn has_locks_to_index(&self) -> bool {
-        self.is_lock_index_partial()
-            && !self.geometry.is_read_only
-            && (self.lock_index.with(|index| index.is_wanted) || self.ledger.keeps_guards())
+        self.is_lock_index_partial() && !self.geometry.is_read_only
     }
 
     /// Tells the root of the locks that `transaction` is about to store.
@@ -86,7 +82,6 @@ impl Holder {
 
     /// Serves `Locks`.
     pub(super) async fn locks(&self, record: bool) -> Result<BucketLocks, ObjectError> {
-        self.lock_index.update(|index| index.is_wanted = true);
         let indexed = self.wait_until(|| !self.has_locks_to_index() || !self.is_serving());
         let _indexed_or_partial = self.env.timeout(INDEX_TIMEOUT, indexed).await;
         // A bucket with locks is answered without holding its changes back.

@@ -81,12 +81,6 @@ pub trait Ledger: Send + Sync {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Whether every later holder is known to keep the index of locks and the log of changed ACLs:
-    /// feature level 11.
-    fn keeps_guards(&self) -> bool {
-        false
-    }
-
     /// Looks up a destination of the bucket's events.
     fn destination<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, FoundDestination> {
         Box::pin(std::future::ready(Err("this node posts no events".into())))

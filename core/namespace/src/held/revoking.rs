@@ -34,7 +34,7 @@ impl Holder {
             // An earlier release may have changed any ACL since any snapshot.
             None => (Revocations::starting_after(self.term()), true),
         };
-        is_changed |= log.take_over(self.term(), !self.ledger.keeps_guards());
+        is_changed |= log.take_over(self.term());
         if is_changed && !self.geometry.is_read_only {
             let stored = self.change_rows(FIRST_PARTITION, log.rows()).await;
             stored.map_err(without_effect)?;

@@ -2,7 +2,7 @@
 
 use hedgerow_env::Secret;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_protocol::{Attributes, Encryption, LEVEL_SSE, ObjectError, Upload};
+use hedgerow_protocol::{Attributes, Encryption, ObjectError, Upload};
 
 use super::cipher::{Encryptor, ObjectKey};
 use super::missing::check_key_not_missing;
@@ -159,8 +159,6 @@ impl Bucket {
         if customer.is_none() && self.is_encrypted() {
             return Ok(Some((Note { sse, key: None }, None)));
         }
-        // An earlier release would serve the ciphertext.
-        self.store().service().check_level(LEVEL_SSE).await?;
         let parent = match customer {
             Some(key) => key,
             None => self.bucket_key().await?,

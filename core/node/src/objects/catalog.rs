@@ -100,10 +100,6 @@ impl Catalog {
         }
     }
 
-    pub(super) async fn check_level(&self, needed: u16) -> Result<(), ObjectError> {
-        (self.control().await?.check_level(needed).await).map_err(failed)
-    }
-
     pub(super) async fn find(
         &self,
         name: &str,

@@ -12,8 +12,8 @@ use hedgerow_namespace::events::FoundDestination;
 use hedgerow_namespace::{HeldBucket, Ledger};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    BucketCommand, BucketEntry, BucketReport, BucketUsage, Extensions, LEVEL_GUARDS, ObjectError,
-    RefusalKind, RootCommand, RootOutcome, RootRefusal, TAG_UNLOCKED,
+    BucketCommand, BucketEntry, BucketReport, BucketUsage, Extensions, ObjectError, RefusalKind,
+    RootCommand, RootOutcome, RootRefusal, TAG_UNLOCKED,
 };
 use hedgerow_proxy::VirtualDisk;
 
@@ -326,9 +326,5 @@ impl Ledger for RootLedger {
             let bucket = self.0.disk.record().name.clone();
             (self.0.destinations.find((self.0.disk.id(), &bucket), name)).await
         })
-    }
-
-    fn keeps_guards(&self) -> bool {
-        self.0.groups.directory().view().state.feature_level >= LEVEL_GUARDS
     }
 }

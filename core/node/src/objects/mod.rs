@@ -272,11 +272,6 @@ impl ObjectService for Service {
         Box::pin(async move { catalog.classes().await })
     }
 
-    fn check_level(&self, needed: u16) -> Answer<()> {
-        let catalog = Arc::clone(&self.catalog);
-        Box::pin(async move { catalog.check_level(needed).await })
-    }
-
     fn wrap_bucket_key(&self, key: Secret) -> Answer<String> {
         let catalog = Arc::clone(&self.catalog);
         Box::pin(

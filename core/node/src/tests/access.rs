@@ -7,10 +7,9 @@ use hedgerow_admin::{
     AdminClient, AdminError, AuditFilter, AuditOutcome, Disk, ErrorCode, IdempotencyState, NewDisk,
     NewTenant, NewToken, RoleName, new_token_secret,
 };
-use hedgerow_net::VersionRange;
 use hedgerow_protocol::{
-    AccessRequest, AdminReply, AdminRequest, CreateToken, Extensions, LEVEL_MANAGEMENT, Policy,
-    Principal, Sha256Hash, TokenGrant,
+    AccessRequest, AdminReply, AdminRequest, CreateToken, Extensions, Policy, Principal,
+    Sha256Hash, TokenGrant,
 };
 
 use super::cluster::{A_WHILE, Cluster, Machine};
@@ -261,39 +260,6 @@ async fn a_change_whose_node_dies_is_in_the_log() {
         (&*newest.action, newest.outcome),
         ("disk.resize", AuditOutcome::Unknown)
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_cluster_below_level_4_is_managed_without_the_log_and_its_upgrade_is_the_first_entry() {
-    let mut cluster = Cluster::empty();
-    cluster.versions = VersionRange {
-        newest: 3,
-        ..VersionRange::SPOKEN
-    };
-    let mut old = Vec::new();
-    for number in 1..=3 {
-        old.push(cluster.add(number).await);
-    }
-    cluster.versions = VersionRange::SPOKEN;
-    let mut machines = Vec::new();
-    for (number, machine) in (1..).zip(old) {
-        machines.push(cluster.restart(number, machine).await);
-        create_disk(&machines[0].admin(), new_disk(&format!("d{number}"))).await;
-        assert_eq!(audited(&machines[0].admin()).await, [""; 0]);
-    }
-    let (admin, new) = (machines[0].admin(), new_token("ci", RoleName::Admin));
-    assert_eq!(
-        code(admin.create_token(&new).await),
-        ErrorCode::NeedsUpgrade
-    );
-    let scrub = admin.start_scrub(None).await.unwrap();
-    admin.wait_for_scrub(scrub, |_| {}).await.unwrap();
-    assert_eq!(admin.tasks().await.unwrap(), []);
-
-    admin.finalise(LEVEL_MANAGEMENT, false).await.unwrap();
-    admin.create_token(&new).await.unwrap();
-    let expected = ["local cluster.upgrade - done", "local token.create ci done"];
-    assert_eq!(audited(&admin).await, expected);
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,10 +5,9 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use hedgerow_admin::{AdminClient, Snapshot};
 use hedgerow_namespace::Bucket;
-use hedgerow_net::VersionRange;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, Attributes, DiskEdit, Extensions, LEVEL_CLUSTERED, NewClone,
-    ObjectError, Principal, SnapshotRequest, TAG_CLOSED, VersionChoice, Versioning,
+    AdminReply, AdminRequest, Attributes, DiskEdit, Extensions, NewClone, ObjectError, Principal,
+    SnapshotRequest, TAG_CLOSED, VersionChoice, Versioning,
 };
 use serde_json::{from_value, json};
 
@@ -103,28 +102,6 @@ async fn a_revert_brings_objects_back_and_no_older_access() {
     let later = take(&admin, "tuesday").await;
     admin.revert_to(&later, None).await.unwrap();
     assert_eq!(public(&n2, "files").await, ["tightened", "untouched"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn before_the_upgrade_a_clone_is_narrowed_only_if_every_proxy_is_known_to_do_so() {
-    let mut cluster = Cluster::empty();
-    cluster.versions.newest = 3;
-    let (mut cluster, [n1, n2, n3]) = cluster.with_three().await;
-    cluster.versions = VersionRange::SPOKEN;
-    let (n1, _n2) = (cluster.restart(1, n1).await, cluster.restart(2, n2).await);
-    let (n3, admin) = (cluster.restart(3, n3).await, n1.admin());
-    admin.finalise(LEVEL_CLUSTERED, false).await.unwrap();
-    closed_since_a_snapshot(&n1).await;
-    let clone = |name| {
-        let spec = json!({ "name": name, "snapshot": "monday" });
-        admin.clone_disk("files", from_value(spec).unwrap(), None)
-    };
-    clone("first").await.unwrap();
-    assert!(!public(&n1, "first").await.contains(&"tightened"));
-    n3.process.kill();
-    cluster.env.sleep(2 * A_WHILE).await;
-    let refusal = clone("second").await.unwrap_err();
-    assert!(refusal.message.contains("every proxy"), "{refusal}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,6 @@ use hedgerow_admin::{
     new_access_secret,
 };
 use hedgerow_env::TenantId;
-use hedgerow_net::VersionRange;
 use hedgerow_protocol::{
     AdminReply, AdminRequest, BucketRequest, NewAccessKey, Principal, RefusalKind, Role,
 };
@@ -223,28 +222,6 @@ async fn a_name_has_one_key_and_a_delayed_creation_undoes_no_deletion() {
     };
     assert_eq!(kind, RefusalKind::CHANGED);
     assert_eq!(admin.access_keys().await.unwrap(), []);
-}
-
-#[tokio::test(start_paused = true)]
-async fn below_level_6_buckets_and_keys_need_the_upgrade() {
-    let mut cluster = Cluster::empty();
-    cluster.versions.newest = 3;
-    let [_n1, _n2, n3] = [
-        cluster.add(1).await,
-        cluster.add(2).await,
-        cluster.add(3).await,
-    ];
-    cluster.versions = VersionRange::SPOKEN;
-    let new = cluster.restart(3, n3).await;
-    let (admin, key) = (new.admin(), form(json!({ "name": "app" })));
-    let refusals = [
-        create(&admin, "photos").await.map(drop),
-        admin.create_access_key(&key).await.map(drop),
-    ];
-    for refusal in refusals {
-        let message = refusal.unwrap_err().message;
-        assert!(message.contains("needs feature level 6"), "{message}");
-    }
 }
 
 #[tokio::test(start_paused = true)]

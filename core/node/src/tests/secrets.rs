@@ -11,10 +11,8 @@ use hedgerow_admin::{
 use hedgerow_env::{BoxFuture, KeyError, KeyService, Secret};
 use hedgerow_iscsi::initiator::{ConnectError, InitiatorConfig, InitiatorSession, SessionError};
 use hedgerow_iscsi::{ChapAccount, ChapCredentials, target_name};
-use hedgerow_net::VersionRange;
 use hedgerow_protocol::{
-    LEVEL_CLUSTERED, LEVEL_GUARDS, ObjectError, Roles, S3Access, S3Secret, WebhookDelivery,
-    WebhookUrl, is_wrapped_secret,
+    ObjectError, Roles, S3Access, S3Secret, WebhookDelivery, WebhookUrl, is_wrapped_secret,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value, json};
@@ -435,25 +433,18 @@ async fn an_operator_gets_a_key_only_with_the_manifest_of_a_disk_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn existing_secrets_are_wrapped_after_the_upgrade_and_sessions_stay() {
+async fn sessions_stay_while_existing_secrets_are_wrapped() {
     let mut cluster = Cluster::empty();
-    cluster.versions = VersionRange {
-        newest: 3,
-        ..VersionRange::SPOKEN
-    };
-    let (mut cluster, [n1, n2, n3]) = cluster.with_three().await;
-    (cluster.versions, cluster.has_portals) = (VersionRange::SPOKEN, true);
-    let (n1, n2) = (cluster.restart(1, n1).await, cluster.restart(2, n2).await);
-    cluster.key_service = Some(Arc::new(Service::default()));
-    let _n3 = cluster.restart(3, n3).await;
-    n1.admin().finalise(LEVEL_CLUSTERED, false).await.unwrap();
+    cluster.has_portals = true;
+    let (mut cluster, [n1, n2, _n3]) = cluster.with_three().await;
     let id = store_all(&n1).await;
     let session = log_in(&cluster, (2, "db"), CHAP).await.unwrap();
     cluster.env.sleep(Duration::from_secs(10)).await;
     assert_eq!(counts(&n1).await, (0, 7));
     assert_eq!(on_drive(&n1, &ALL), ALL);
 
-    n1.admin().finalise(LEVEL_GUARDS, false).await.unwrap();
+    cluster.key_service = Some(Arc::new(Service::default()));
+    let _n4 = cluster.add(4).await;
     cluster.env.sleep(A_WHILE).await;
     assert_eq!(counts(&n1).await, (7, 0));
     session.geometry().await.unwrap();

@@ -8,7 +8,6 @@ use hedgerow_admin::{
     NewTenant, TenantChange,
 };
 use hedgerow_env::{Generation, TenantId, VirtualDiskId};
-use hedgerow_net::VersionRange;
 use hedgerow_ports::{BlockCatalog as _, OperationTag};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskEdit, Extensions, PlacementRule, Policy, PolicyChange, Principal,
@@ -288,43 +287,6 @@ async fn a_long_list_is_paged_and_its_changes_reach_the_proxies() {
     drop(session);
     admin.delete_disk(disk).await.unwrap();
     assert!(catalog.open("d07", "other").await.is_err());
-}
-
-#[tokio::test(start_paused = true)]
-async fn below_level_4_only_what_is_new_is_refused() {
-    let mut cluster = Cluster::empty();
-    cluster.versions = VersionRange {
-        oldest: 1,
-        newest: 3,
-    };
-    let [_n1, _n2, n3] = [
-        cluster.add(1).await,
-        cluster.add(2).await,
-        cluster.add(3).await,
-    ];
-    cluster.versions = VersionRange::SPOKEN;
-    let new = cluster.restart(3, n3).await;
-    let admin = new.admin();
-    let spec = json!({"name": "db", "size_bytes": MIB});
-    let disk = admin.provision_disk(form(spec), Some(7)).await.unwrap();
-    assert_eq!(
-        admin.page_disks(DiskFilter::default()).await.unwrap().total,
-        1
-    );
-    assert_eq!(admin.list_tenants().await.unwrap(), []);
-    assert_eq!(admin.list_classes().await.unwrap().len(), 3);
-    let refused = [
-        code(create(&admin, "b", json!({"class": "gold"})).await),
-        code(change(&admin, "db", json!({"qos": {"max_iops": 50}})).await),
-        code(
-            admin
-                .create_tenant(form(json!({"name": "acme"})), None)
-                .await,
-        ),
-        code(admin.create_class(form(json!({"name": "own"})), None).await),
-    ];
-    assert_eq!(refused, [ErrorCode::NeedsUpgrade; 4]);
-    admin.delete_disk(&disk.disk).await.unwrap();
 }
 
 /// The requests from before protocol version 6 that create a disk, oldest first.

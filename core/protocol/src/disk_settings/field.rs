@@ -74,13 +74,6 @@ impl Extensions {
     pub fn has_options_of(&self, other: &Self) -> bool {
         OptionField::all().all(|(_, field)| field.stored(self) == field.stored(other))
     }
-
-    /// The feature level that its values need; `None` if all are the default.
-    #[must_use]
-    pub fn options_level(&self) -> Option<u16> {
-        let set = OptionField::all().filter(|(_, field)| field.stored(self) != field.default);
-        set.map(|(_, field)| field.level).max()
-    }
 }
 
 /// The option fields of a request: a disk's or a class's edit, or a policy change.
@@ -140,10 +133,7 @@ mod tests {
     #[test]
     fn a_field_travels_from_an_edit_through_a_change_into_the_options_and_back() {
         let mut options = DiskOptions::default();
-        for (codec, level) in [
-            (Codec::Zstd, Some(LEVEL_COMPRESSED_GRAINS)),
-            (Codec::Snappy, None),
-        ] {
+        for codec in [Codec::Zstd, Codec::Snappy] {
             let (mut edit, mut change) = (DiskEdit::default(), PolicyChange::default());
             edit.set_codec(Some(codec));
             let mut wanted = Extensions::default();
@@ -153,7 +143,10 @@ mod tests {
             assert_eq!(change.codec(), Some(codec));
             options.extensions.apply_options(&change.extensions);
             assert_eq!(options.codec(), codec);
-            assert_eq!(options.extensions.options_level(), level);
+            assert_eq!(
+                change.extensions.asked_options_level(),
+                Some(LEVEL_COMPRESSED_GRAINS)
+            );
 
             let mut again = Extensions::default();
             again.ask_for_options(&options.extensions, &wanted);

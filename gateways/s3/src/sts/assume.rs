@@ -4,9 +4,7 @@
 //! a role that does not trust it.
 
 use hedgerow_env::WallTime;
-use hedgerow_iam::{
-    Caller, PolicyError, SessionRequest, TemporaryCredentials, account_name, level_of_limits,
-};
+use hedgerow_iam::{Caller, PolicyError, SessionRequest, TemporaryCredentials, account_name};
 use hedgerow_protocol::AccessKeyView;
 
 use super::{Form, NAMESPACE, refusal};
@@ -39,7 +37,7 @@ fn role_of(arn: &str) -> Option<(&str, &str)> {
     arn.strip_prefix("arn:aws:iam::")?.split_once(":role/")
 }
 
-async fn session_request(gateway: &Gateway, form: &Form) -> Result<SessionRequest> {
+fn session_request(gateway: &Gateway, form: &Form) -> Result<SessionRequest> {
     // SDKs send an empty list as its bare name. No policy here can test a session's tags.
     let is_harmless = |(name, value): (&String, &String)| {
         value.is_empty()
@@ -65,9 +63,6 @@ async fn session_request(gateway: &Gateway, form: &Form) -> Result<SessionReques
         );
         return Err(refusal("ValidationError", &text));
     }
-    // An older gateway would refuse the session.
-    let level = level_of_limits(form.get("Policy"));
-    gateway.store.service().check_level(level).await?;
     let (env, mut request) = (gateway.store.env(), SessionRequest::default());
     request.expires = WallTime(env.cluster_time().estimate.0 + seconds * 1000);
     (request.name, request.nonce) = (name.into(), env.random("sts-session").bits());
@@ -114,7 +109,7 @@ pub(super) async fn role(gateway: &Gateway, caller: &Caller, form: &Form) -> Res
             key.name
         );
     }
-    let request = session_request(gateway, form).await?;
+    let request = session_request(gateway, form)?;
     let name = request.name.clone();
     let issued = caller.assume(request).map_err(refused_policy)?;
     let mut xml = Xml::with_namespace("AssumeRoleResponse", NAMESPACE);
@@ -131,7 +126,7 @@ pub(super) async fn role_with_web_identity(gateway: &Gateway, form: &Form) -> Re
         return Err(refusal("ValidationError", text));
     };
     let identity = (gateway.issuers.verify(form.required("WebIdentityToken")?)).await?;
-    let mut request = session_request(gateway, form).await?;
+    let mut request = session_request(gateway, form)?;
     request.expires = request.expires.min(identity.sessions_end);
     let name = request.name.clone();
     let holder = gateway

@@ -213,14 +213,11 @@ async fn a_request_for_a_session_is_granted_whole_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn a_policy_that_an_older_gateway_cannot_read_needs_the_next_feature_level() {
+async fn a_session_policy_may_have_the_conditions_of_another_service() {
     let s3 = Fixture::new();
     let condition = json!({"StringLike": {"kms:ViaService": "s3.*.amazonaws.com"}});
     let mut kms = json!({"Effect": "Allow", "Action": "kms:Decrypt", "Resource": "*"});
     kms["Condition"] = condition;
     let foreign = json!({ "Statement": kms }).to_string();
-    for (policy, level) in [(policy_for("box/*"), 22), (foreign, 24)] {
-        assume(s3.by("OWNER", "POST /"), Some(&policy)).await;
-        assert_eq!(s3.store.state().needed_level, level, "{policy}");
-    }
+    assume(s3.by("OWNER", "POST /"), Some(&foreign)).await;
 }

@@ -34,8 +34,6 @@ pub(super) struct State {
     pub(super) limits: BTreeMap<&'static str, KeyLimits>,
     /// Who made each change in a bucket with notification rules.
     pub(super) origins: Vec<EventOrigin>,
-    /// The feature level that was last asked for.
-    pub(super) needed_level: u16,
     upload: Upload,
     parts: BTreeMap<u32, ObjectPart>,
     /// Bytes that were written to stages.
@@ -314,10 +312,5 @@ impl ObjectService for Store {
 
     fn classes(&self) -> Answer<Vec<ClassRecord>> {
         Box::pin(ready(Ok(Vec::new())))
-    }
-
-    fn check_level(&self, needed: u16) -> Answer<()> {
-        self.state().needed_level = needed;
-        Box::pin(ready(Ok(())))
     }
 }

@@ -156,10 +156,6 @@ impl ObjectService for Node {
         unreachable!()
     }
 
-    fn check_level(&self, _: u16) -> Answer<()> {
-        Box::pin(async { Ok(()) })
-    }
-
     fn wrap_bucket_key(&self, key: Secret) -> Answer<String> {
         Box::pin(async move { Ok(hex::encode(key.expose())) })
     }

@@ -19,7 +19,7 @@ use super::Access;
 use super::describe::{Description, Target, describe_purge};
 use super::owners::Owners;
 use crate::admin::cluster::GROUP_TIMEOUT;
-use crate::control::AdminError;
+use crate::control::{AdminError, unexpected_answer};
 
 /// A reply waits this long for its outcome to be stored, so that the client still gets it in time.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(1);
@@ -300,10 +300,9 @@ impl Access {
         let mut entries = Vec::new();
         while entries.len() <= limit {
             let asked = RootQuery::Audit(query.clone());
-            // A leader from before level 4 gives another answer, and has no log.
             let RootAnswer::Audit(page) = self.groups.root_query(asked, GROUP_TIMEOUT).await?
             else {
-                break;
+                return Err(unexpected_answer());
             };
             // A leader of release 1.0 does not filter by action.
             let found = page.entries.into_iter();

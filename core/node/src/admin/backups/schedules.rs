@@ -10,8 +10,8 @@ use hedgerow_env::{NodeId, WallTime};
 use hedgerow_protocol::{
     AdminReply, BACKUP_SILENCE_MAX_MS, BackupFailure, BackupJob, BackupJobRecord, BackupLease,
     BackupOutcome, BackupScheduleRecord, BackupScheduleReply, BackupScheduleRequest, BackupSubject,
-    Encryption, Expectation, LEVEL_RECOVERY, Liveness, Principal, RECORDS_MAX, RecordTable,
-    RefusalKind, Roles, is_unfinished,
+    Encryption, Expectation, Liveness, Principal, RECORDS_MAX, RecordTable, RefusalKind, Roles,
+    is_unfinished,
 };
 
 use super::Backups;
@@ -204,7 +204,7 @@ impl Backups {
         let up = self.runners();
         let idle = BackupScheduleReply::Idle(POLL_MS * up.len().max(1) as u64);
         let is_held = view.state.settings.settings.is_held();
-        if view.state.feature_level < LEVEL_RECOVERY || self.holders.proxy().is_none() {
+        if self.holders.proxy().is_none() {
             return Ok(idle);
         }
         let (all, now) = (self.scheduled_backups().await?, self.backup_time());

@@ -7,7 +7,7 @@ use hedgerow_admin::{BackupSchedule, ScheduledBackup, etag};
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{
     BackupForecast, BackupJob, BackupJobRecord, BackupPreview, BackupScheduleRecord,
-    BackupScheduleReply, BackupSubject, Expectation, LEVEL_RECOVERY, RefusalKind,
+    BackupScheduleReply, BackupSubject, Expectation, RefusalKind,
 };
 
 use super::Backups;
@@ -51,7 +51,6 @@ impl Backups {
         subject: &BackupSubject,
         schedule: Option<&BackupScheduleRecord>,
     ) -> Result<(Vec<u8>, Option<BackupScheduleRecord>), AdminError> {
-        self.cluster.check_level(LEVEL_RECOVERY).await?;
         let key = match subject {
             BackupSubject::Metadata => METADATA_KEY.to_vec(),
             BackupSubject::Disk(name) => schedule_key(self.lookup.find(name).await?.disk),

@@ -5,12 +5,12 @@
 
 use hedgerow_protocol::{
     BACKUP_TARGETS_MAX, BackupReply, BackupRequest, BackupSubject, BackupTargetRecord,
-    LABEL_BYTES_MAX, LEVEL_SNAPSHOTS, Principal, RECORD_VALUE_BYTES_MAX, RecordTable, RefusalKind,
-    RootRefusal, S3Secret, TaskWork, check_label, encode,
+    LABEL_BYTES_MAX, Principal, RECORD_VALUE_BYTES_MAX, RecordTable, RefusalKind, S3Secret,
+    TaskWork, check_label, encode,
 };
 
 use super::Backups;
-use crate::admin::cluster::{GROUP_TIMEOUT, check_extensions};
+use crate::admin::cluster::check_extensions;
 use crate::control::AdminError;
 
 const TABLE: RecordTable = RecordTable::BACKUP_TARGETS;
@@ -51,11 +51,6 @@ impl Backups {
         principal: &Principal,
         request: BackupRequest,
     ) -> Result<BackupReply, AdminError> {
-        let committed = self.groups.feature_level(GROUP_TIMEOUT).await?;
-        if committed < LEVEL_SNAPSHOTS {
-            let needed = LEVEL_SNAPSHOTS;
-            return Err(RootRefusal::FeatureLevel { needed, committed }.into());
-        }
         Ok(match request {
             BackupRequest::OpenTarget { .. } | BackupRequest::Report { .. }
                 if *principal != Principal::local() =>

@@ -8,7 +8,7 @@ use hedgerow_env::TenantId;
 use hedgerow_namespace::events::test_message;
 use hedgerow_protocol::{
     BucketReply, DESTINATIONS_MAX, DestinationRecord, DestinationRequest, DestinationView,
-    Expectation, LEVEL_APPLICATIONS, Principal, RecordTable, RefusalKind, Webhook, check_label,
+    Expectation, Principal, RecordTable, RefusalKind, Webhook, check_label,
 };
 
 use super::Buckets;
@@ -28,7 +28,6 @@ impl Buckets {
         request: DestinationRequest,
         expected: &Expectation,
     ) -> Result<BucketReply, AdminError> {
-        self.cluster.check_level(LEVEL_APPLICATIONS).await?;
         match request {
             DestinationRequest::List => self.list_destinations(principal.tenant()).await,
             DestinationRequest::Set {

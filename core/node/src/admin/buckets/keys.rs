@@ -4,7 +4,7 @@
 //! deletion; of two creations under one name at most one succeeds; no reply or error has a secret.
 
 use hedgerow_env::TenantId;
-use hedgerow_iam::{checked_limits, level_of_limits};
+use hedgerow_iam::checked_limits;
 use hedgerow_protocol::{
     ACCESS_KEYS_MAX, ACCESS_SECRET_BYTES, AccessKeyRecord, AccessKeyView, BucketReply, DiskEdit,
     Extensions, IssuedKind, KeyLimits, NewAccessKey, Principal, RecordChange, RefusalKind,
@@ -120,12 +120,10 @@ impl Buckets {
     /// The fields that keep a new key of `tenant` from inheriting grants by name.
     async fn marks_of_new_key(&self, tenant: TenantId) -> Result<Extensions, AdminError> {
         let mut marks = Extensions::default();
-        if self.cluster.binds_grants().await? {
-            marks.set(TAG_GRANTED_BY_ID, Vec::new());
-            let owner = self.lookup.tenant_by_id(tenant).await?;
-            if owner.is_some_and(|owner| owner.record.is_granted_by_id()) {
-                marks.set(TAG_TENANT_GRANTED_BY_ID, Vec::new());
-            }
+        marks.set(TAG_GRANTED_BY_ID, Vec::new());
+        let owner = self.lookup.tenant_by_id(tenant).await?;
+        if owner.is_some_and(|owner| owner.record.is_granted_by_id()) {
+            marks.set(TAG_TENANT_GRANTED_BY_ID, Vec::new());
         }
         Ok(marks)
     }
@@ -150,10 +148,6 @@ impl Buckets {
         new: NewAccessKey,
     ) -> Result<BucketReply, AdminError> {
         let limits = check(&new)?;
-        if new.is_imported() || limits != KeyLimits::default() {
-            let level = level_of_limits(limits.policy.as_deref());
-            self.cluster.check_level(level).await?;
-        }
         let mut view = self.plan_key(principal, &new).await?;
         view.set_limits(&limits);
         let (live, orphans) = self.lookup.live_and_orphaned_keys().await?;

@@ -1,7 +1,6 @@
 //! Requests on buckets, their objects and access keys (docs/operations/buckets.md).
 //!
-//! Invariants: another tenant's bucket or key is *not found*; below feature level 6 every request is
-//! refused with the advice to upgrade.
+//! Invariant: another tenant's bucket or key is *not found*.
 //! Does not: check a tenant's quota (the root does), or decide that a bucket is empty (its holder does).
 
 mod create;
@@ -19,7 +18,7 @@ use hedgerow_env::{Env, TenantId};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
     BUCKET_PAGE_MAX, BucketPage, BucketQuery, BucketRef, BucketReply, BucketRequest,
-    DISK_NAME_BYTES_MAX, Expectation, LEVEL_OBJECTS, Principal,
+    DISK_NAME_BYTES_MAX, Expectation, Principal,
 };
 
 use crate::admin::cluster::ClusterClient;
@@ -89,7 +88,6 @@ impl Buckets {
         expected: &Expectation,
     ) -> Result<BucketReply, AdminError> {
         use BucketRequest as R;
-        self.cluster.check_level(LEVEL_OBJECTS).await?;
         let owner = principal.tenant();
         let one = |entry| BucketReply::Bucket(Box::new(entry));
         Ok(match request {

@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    BucketEntry, BucketRef, BucketReply, DeleteObject, EventOrigin, LEVEL_APPLICATIONS, LISTED_MAX,
-    ListRange, OBJECT_KEY_BYTES_MAX, ObjectAction, ObjectChange, ObjectReply, Principal, PutObject,
+    BucketEntry, BucketRef, BucketReply, DeleteObject, EventOrigin, LISTED_MAX, ListRange,
+    OBJECT_KEY_BYTES_MAX, ObjectAction, ObjectChange, ObjectReply, Principal, PutObject,
     RefusalKind,
 };
 
@@ -95,20 +95,17 @@ impl Buckets {
             ..DeleteObject::default()
         }));
         self.holders
-            .serve_object(&entry, self.attributed(change, caller), Bytes::new())
+            .serve_object(&entry, attributed(change, caller), Bytes::new())
             .await?;
         Ok(BucketReply::Done)
     }
+}
 
-    /// Has the change's events name the caller, once every holder understands that.
-    fn attributed(&self, change: ObjectChange, caller: &Principal) -> ObjectAction {
-        if self.groups.directory().view().state.feature_level < LEVEL_APPLICATIONS {
-            return change.into();
-        }
-        let mut origin = Box::<EventOrigin>::default();
-        let source = caller.source.parse::<std::net::SocketAddr>();
-        origin.address = source.map_or_else(|_| caller.source.clone(), |it| it.ip().to_string());
-        origin.principal.clone_from(&caller.name);
-        ObjectAction::Attributed { change, origin }
-    }
+/// Has the change's events name the caller.
+fn attributed(change: ObjectChange, caller: &Principal) -> ObjectAction {
+    let mut origin = Box::<EventOrigin>::default();
+    let source = caller.source.parse::<std::net::SocketAddr>();
+    origin.address = source.map_or_else(|_| caller.source.clone(), |it| it.ip().to_string());
+    origin.principal.clone_from(&caller.name);
+    ObjectAction::Attributed { change, origin }
 }

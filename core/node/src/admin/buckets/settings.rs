@@ -13,7 +13,7 @@ use hedgerow_namespace::grants::POLICY;
 use hedgerow_namespace::{Bucket, LIFECYCLE, SetPolicyError};
 use hedgerow_protocol::{
     BucketChange, BucketConfig, BucketConfigView, BucketEntry, BucketRef, BucketReply, Expectation,
-    LEVEL_APPLICATIONS, Liveness, NodeReply, NodeRequest, ObjectEndpoint, ObjectError, Roles,
+    Liveness, NodeReply, NodeRequest, ObjectEndpoint, ObjectError, Roles,
 };
 
 use super::Buckets;
@@ -104,12 +104,10 @@ impl Buckets {
         }
         let bucket = self.holders.objects()?.describe(Arc::new(entry)).await?;
         let mut view = view_of(bucket.entry(), bucket.config())?;
-        if self.groups.directory().view().state.feature_level >= LEVEL_APPLICATIONS {
-            view.events = bucket.event_queue().await?;
-            let missing = missing_destinations(&bucket).await?;
-            view.warnings = missing.iter().map(|name| waiting_for(name)).collect();
-            view.set_missing_destinations(&missing);
-        }
+        view.events = bucket.event_queue().await?;
+        let missing = missing_destinations(&bucket).await?;
+        view.warnings = missing.iter().map(|name| waiting_for(name)).collect();
+        view.set_missing_destinations(&missing);
         Ok(view)
     }
 

@@ -6,9 +6,8 @@
 
 use bytes::Bytes;
 use hedgerow_protocol::{
-    BucketReply, BucketTransfer, CHANGES_PAGE_MAX, LEVEL_SERVICES, ObjectAction, PARTITIONS_MAX,
-    RefusalKind, RestoreStep, RowAnswer, RowPage, RowRead, RowScan, SCAN_ROWS_MAX, STAMP_BASE_MAX,
-    SnapshotRef,
+    BucketReply, BucketTransfer, CHANGES_PAGE_MAX, ObjectAction, PARTITIONS_MAX, RefusalKind,
+    RestoreStep, RowAnswer, RowPage, RowRead, RowScan, SCAN_ROWS_MAX, STAMP_BASE_MAX, SnapshotRef,
 };
 
 use super::Buckets;
@@ -21,7 +20,6 @@ impl Buckets {
         &self,
         transfer: BucketTransfer,
     ) -> Result<BucketReply, AdminError> {
-        self.cluster.check_level(LEVEL_SERVICES).await?;
         let contents = |reply| BucketReply::Contents(Box::new(reply));
         Ok(match transfer {
             BucketTransfer::Diff {

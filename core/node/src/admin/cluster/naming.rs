@@ -6,8 +6,8 @@
 use hedgerow_env::NodeId;
 use hedgerow_pages::root::absence::listed;
 use hedgerow_protocol::{
-    ClusterView, DRAINED_REASON, Extensions, NodeRecord, NodeReport, NodeState, NodeStatus,
-    RefusalKind, RemovedNode, Topology,
+    ClusterView, Extensions, NodeRecord, NodeReport, NodeState, NodeStatus, RefusalKind,
+    RemovedNode, Topology,
 };
 
 use crate::control::AdminError;
@@ -102,14 +102,10 @@ impl Named<'_> {
             Self::Member(record) => (record.node, &record.name, Some(record.clone())),
             Self::Removed(tombstone) => (tombstone.node, &tombstone.name, None),
         };
-        let mut status = view.state.node(node).cloned().unwrap_or(NodeStatus {
+        let status = view.state.node(node).cloned().unwrap_or(NodeStatus {
             node,
             ..NodeStatus::default()
         });
-        if !view.state.can_heal() {
-            let reason = record.as_ref().map_or("", |record| &record.reason);
-            status.drained = reason.starts_with(DRAINED_REASON);
-        }
         NodeReport {
             name: name.clone(),
             record,

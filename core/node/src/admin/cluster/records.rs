@@ -1,7 +1,4 @@
 //! Typed access to the root's management records.
-//!
-//! Invariant: below feature level 4 every table reads as empty, and a change is refused with the
-//! advice to upgrade.
 
 use hedgerow_protocol::{
     Envelope, Expectation, RECORD_PAGE_MAX, RecordChange, RecordPage, RecordQuery, RecordTable,
@@ -10,7 +7,7 @@ use hedgerow_protocol::{
 
 use super::errors::{check_expected, unexpected};
 use super::{ClusterClient, GROUP_TIMEOUT};
-use crate::control::AdminError;
+use crate::control::{AdminError, unexpected_answer};
 
 /// Attempts of a compare-and-set before the caller is told to try again.
 const ATTEMPTS_MAX: usize = 16;
@@ -30,8 +27,7 @@ impl ClusterClient {
         let query = RootQuery::Records(RecordQuery { table, from, limit });
         match self.groups.root_query(query, GROUP_TIMEOUT).await? {
             RootAnswer::Records(page) => Ok(page),
-            // The answer to the fallback: the leader's build is from before level 4.
-            _ => Ok(RecordPage::default()),
+            _ => Err(unexpected_answer()),
         }
     }
 

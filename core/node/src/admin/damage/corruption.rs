@@ -15,9 +15,8 @@ use hedgerow_net::{CallOptions, Message, ServiceId};
 use hedgerow_protocol::{
     CONDITIONS_MAX, ClusterView, CodingQuery, Condition, ConditionCause, CorruptBlob, DamageAnswer,
     DamageQuery, DamageReply, DiskRecord, HBlockRefusal, HBlockReply, HBlockRequest, HealthReport,
-    LEVEL_CORRUPTION, LOG_INDEX, Liveness, MARKED_BLOBS_MAX, MarkCorrupt, MissingWrites, Placement,
-    RecordTable, SERVICE_HBLOCK, ShardCommand, ShardRefusal, ShardReply, ShardRequest, decode,
-    encode,
+    LOG_INDEX, Liveness, MARKED_BLOBS_MAX, MarkCorrupt, MissingWrites, Placement, RecordTable,
+    SERVICE_HBLOCK, ShardCommand, ShardRefusal, ShardReply, ShardRequest, decode, encode,
 };
 
 use super::{Damage, PATIENCE, gone_stores};
@@ -159,8 +158,7 @@ impl Damage {
         nodes: &[String],
         after: Option<BlobName>,
     ) -> Result<DamageReply, AdminError> {
-        self.cluster.check_level(LEVEL_CORRUPTION).await?;
-        let view = self.cluster.healing_view().await?;
+        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
         let mut acceptance = Acceptance {
             service: self,
             view: &view,
@@ -274,9 +272,6 @@ impl Damage {
         disks: &[DiskRecord],
         health: &mut HealthReport,
     ) -> Result<(), AdminError> {
-        if health.cluster.feature_level < LEVEL_CORRUPTION {
-            return Ok(());
-        }
         let rows = self
             .cluster
             .records::<MissingWrites>(RecordTable::MISSING_WRITES, b"");
@@ -301,7 +296,6 @@ impl Damage {
         &self,
         name: &str,
     ) -> Result<DamageReply, AdminError> {
-        self.cluster.check_level(LEVEL_CORRUPTION).await?;
         let key = self
             .lookup
             .source_called(name)

@@ -17,9 +17,9 @@ use hedgerow_env::{
 use hedgerow_net::{GroupClient, GroupName, Rpc};
 use hedgerow_protocol::{
     ClusterView, CorruptBlob, DamageAnswer, DamageCursor, DamageQuery, DamageReply, DamageRequest,
-    DamagedBytes, DamagedExtent, ExtentDamage, LEVEL_CORRUPTION, LEVEL_ERASURE, LEVEL_RECOVERY,
-    LOG_INDEX, Liveness, MarkLost, NAMES_MAX, PARTITIONS_MAX, Pin, ReadSource, RowAnswer, RowRead,
-    RowScan, SCAN_ROWS_MAX, ShardCommand, ShardOutcome, ShardReply, ShardRequest,
+    DamagedBytes, DamagedExtent, ExtentDamage, LOG_INDEX, Liveness, MarkLost, NAMES_MAX,
+    PARTITIONS_MAX, Pin, ReadSource, RowAnswer, RowRead, RowScan, SCAN_ROWS_MAX, ShardCommand,
+    ShardOutcome, ShardReply, ShardRequest,
 };
 
 use crate::admin::cluster::{ClusterClient, GROUP_TIMEOUT, naming};
@@ -68,29 +68,22 @@ fn gone_stores(view: &ClusterView, nodes: &[String]) -> Result<Vec<StoreId>, Adm
     Ok(gone)
 }
 
-/// The most exact form that all shards at the feature `level` know.
+/// Asks for the extents without a live copy, and for those in the `corrupt` units.
 fn extents_query(
     source: &ReadSource,
     down: &[StoreId],
-    (corrupt, level): (&[CorruptBlob], u16),
+    corrupt: &[CorruptBlob],
     from: (ContainerIndex, u32),
 ) -> DamageQuery {
     let (family, chain, down) = (source.disk.family, source.chain.clone(), down.to_vec());
-    match (corrupt, level) {
-        ([], _) | (_, ..LEVEL_ERASURE) => DamageQuery::Extents {
+    match corrupt {
+        [] => DamageQuery::Extents {
             family,
             chain,
             down,
             from,
         },
-        (_, LEVEL_ERASURE..LEVEL_CORRUPTION) => DamageQuery::ExtentsWithUnrepairable {
-            family,
-            chain,
-            down,
-            from,
-            unrepairable: corrupt.iter().map(|blob| blob.name).collect(),
-        },
-        (_, LEVEL_CORRUPTION..) => DamageQuery::ExtentsWithCorrupt {
+        _ => DamageQuery::ExtentsWithCorrupt {
             family,
             chain,
             down,
@@ -122,7 +115,6 @@ impl Damage {
         &self,
         request: DamageRequest,
     ) -> Result<DamageReply, AdminError> {
-        self.cluster.check_level(LEVEL_RECOVERY).await?;
         match request {
             DamageRequest::Ranges { source, cursor } => {
                 self.damaged_ranges(&source, cursor, Sought::All).await
@@ -173,11 +165,8 @@ impl Damage {
         sought: Sought,
     ) -> Result<DamageReply, AdminError> {
         let source = self.lookup.source_called(name).await?;
-        let view = self.cluster.healing_view().await?;
-        let (surveyed, level) = (
-            self.surveyor.conditions(&view).await,
-            view.state.feature_level,
-        );
+        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
+        let surveyed = self.surveyor.conditions(&view).await;
         let (disk, mut corrupt) = (&source.disk, surveyed.corrupt_blobs());
         corrupt.retain(|it| disk.policy.deduplication || it.name.container.family == disk.family);
         if sought == Sought::Corrupt && corrupt.is_empty() {
@@ -195,7 +184,6 @@ impl Damage {
         if cursor == DamageCursor::default()
             && sought == Sought::All
             && is_live
-            && level >= LEVEL_CORRUPTION
             && surveyed.unrecovered().contains(&disk.disk)
             && self.awaits_replay(disk).await?
         {
@@ -217,7 +205,7 @@ impl Damage {
                     });
                     return Ok(DamageReply::Ranges { ranges, cursor });
                 }
-                let query = extents_query(&source, &down, (&corrupt, level), from);
+                let query = extents_query(&source, &down, &corrupt, from);
                 let DamageAnswer::Extents { extents, next } = self.ask_damage(group, query).await?
                 else {
                     return Err(unexpected_answer());
@@ -239,7 +227,7 @@ impl Damage {
         for group in self.groups.directory().shards() {
             let mut position = Some((ContainerIndex(0), 0));
             while let Some(from) = position.filter(|_| ranges.len() < RANGES_MAX) {
-                let query = extents_query(source, &[], (&[], LEVEL_RECOVERY), from);
+                let query = extents_query(source, &[], &[], from);
                 let DamageAnswer::Extents { extents, next } = self.ask_damage(group, query).await?
                 else {
                     return Err(unexpected_answer());
@@ -341,7 +329,10 @@ impl Damage {
         nodes: &[String],
         mut cursor: DamageCursor,
     ) -> Result<DamageReply, AdminError> {
-        let (view, began) = (self.cluster.healing_view().await?, self.env.now());
+        let (view, began) = (
+            self.groups.cluster_view(GROUP_TIMEOUT).await?,
+            self.env.now(),
+        );
         let gone = gone_stores(&view, nodes)?;
         let shards = self.shards_from(cursor.group).await?;
         let Some(group) = shards.first().copied() else {

@@ -115,14 +115,14 @@ impl Disks {
         if request.is_read_only {
             new.options.extensions.set(TAG_READ_ONLY, Vec::new());
         }
-        self.pass_on_opening(edit, &mut tenancy).await?;
+        Self::pass_on_opening(edit, &mut tenancy);
         if request.is_closed() {
             close(&mut new, &mut tenancy.rules);
         }
         // A read-only clone stores no copies of its own, so a cluster that has lost nodes makes it.
         if request.is_read_only && new.policy.replication_factor <= record.policy.replication_factor
         {
-            self.check_new_settings(&new).await?;
+            Self::check_new_settings(&new)?;
         } else {
             self.check_new_disk(&new, AdminError::invalid).await?;
         }

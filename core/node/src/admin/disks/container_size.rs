@@ -1,4 +1,4 @@
-//! The size of a new block disk's containers, from feature level 17 on.
+//! The size of a new block disk's containers.
 //!
 //! A log drains each container by itself, so fewer containers give larger blobs. A container is also
 //! the unit of placement and rebuild, so it stays small beside the pools.

@@ -5,10 +5,10 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    AdminReply, ClassRecord, DiskEdit, DiskRecord, DiskReport, DiskTenancy, Policy, Topology,
+    AdminReply, ClassRecord, DiskEdit, DiskRecord, DiskReport, DiskTenancy, Policy,
 };
 
-use super::{Disks, services, settings};
+use super::{Disks, settings};
 use crate::admin::cluster::view;
 use crate::control::AdminError;
 
@@ -49,12 +49,6 @@ struct CreatedDisk {
     class: Option<ClassRecord>,
 }
 
-/// What a new disk with `policy` does not get of its `class`.
-fn class_warnings(class: &ClassRecord, policy: &Policy, topology: &Topology) -> Vec<String> {
-    let residence = settings::residence_warning(class, policy, topology);
-    Vec::from_iter(residence.into_iter().chain(services::level_warning(class)))
-}
-
 impl Disks {
     async fn create(
         &self,
@@ -65,7 +59,7 @@ impl Disks {
         let planned = self.plan_disk(owner, asked.nonce, asked.name, asked.size_bytes, edit);
         let (mut new, tenancy, class) = Box::pin(planned).await?;
         if let Some(share) = edit.share() {
-            self.plan_share(owner, &mut new, (edit, &share)).await?;
+            self.plan_share(owner, &mut new, (edit, &share))?;
         }
         let too_few_nodes = match edit.awaits_nodes() && owner.is_none() {
             true => AdminError::TryAgain,
@@ -95,8 +89,8 @@ impl Disks {
                 &report.view.record.policy,
                 self.cluster.known_topology().await,
             );
-            let warnings = class_warnings(class, policy, &topology);
-            report.warnings.extend(warnings);
+            let warning = settings::residence_warning(class, policy, &topology);
+            report.warnings.extend(warning);
         }
         Ok(report)
     }

@@ -10,8 +10,8 @@ use futures_util::FutureExt as _;
 use hedgerow_env::{TenantId, VirtualDiskId, WriterId};
 use hedgerow_protocol::{
     AdminReply, BucketCommand, BucketRef, DiskDeletion, DiskEntry, DiskRecord, DiskState,
-    LEVEL_MANAGEMENT, LEVEL_SAFE_DEFAULTS, Principal, RefusalKind, RootCommand, RootOutcome,
-    RootRefusal, SNAPSHOT_PAGE_MAX, SnapshotRecord, TenancyCommand, TrashCommand, is_backup_hold,
+    LEVEL_SAFE_DEFAULTS, Principal, RefusalKind, RootCommand, RootOutcome, RootRefusal,
+    SNAPSHOT_PAGE_MAX, SnapshotRecord, TenancyCommand, TrashCommand, is_backup_hold,
 };
 
 use super::Disks;
@@ -74,14 +74,12 @@ fn command_at(
         })
     } else if overrides_locks {
         RootCommand::Buckets(BucketCommand::DeleteLocked { disk })
-    } else if level >= LEVEL_MANAGEMENT {
+    } else {
         RootCommand::Tenancy(TenancyCommand::DeleteDisk {
             disk,
             owner,
             unless_attached: !deletion.force,
         })
-    } else {
-        RootCommand::DeleteDisk { disk }
     }
 }
 
@@ -268,13 +266,12 @@ impl Disks {
         // Else its holder learns of the deletion by being fenced, and logs an error.
         let released = self.holders.release_bucket(name).boxed();
         (self.env.timeout(BUCKET_RELEASE_TIMEOUT, released).await).ok();
-        let Some(overriding) = overriding else {
+        let Some(warning) = overriding else {
             return self.propose_deletion(name, plain).await;
         };
-        let what = (name, entry.record.tenant, overriding.warning.as_str());
+        let what = (name, entry.record.tenant, warning.as_str());
         let audit = self.access.audit_override_intent(caller, what).await?;
-        let command = if overriding.is_guarded { locked } else { plain };
-        let deleted = self.propose_deletion(name, command).await;
+        let deleted = self.propose_deletion(name, locked).await;
         self.access.audit_override_outcome(audit, &deleted).await;
         deleted
     }

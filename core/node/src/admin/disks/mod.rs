@@ -212,8 +212,7 @@ impl Disks {
         })
     }
 
-    /// Checks a planned disk, share or bucket, and has the root create it. Any `tenancy` but the
-    /// default one needs feature level 4.
+    /// Checks a planned disk, share or bucket, and has the root create it.
     #[inline(never)]
     pub(super) fn commit_new_disk(
         &self,
@@ -227,8 +226,7 @@ impl Disks {
             // The first address of a bucket or share depends on the size, and their backups lack it.
             let is_default =
                 new.options.is_block() && new.container_bytes == DEFAULT_CONTAINER_BYTES;
-            let level = self.groups.directory().view().state.feature_level;
-            if is_default && level >= hedgerow_protocol::LEVEL_WRITE_LOG {
+            if is_default {
                 let topology = self.cluster.known_topology().await;
                 new.container_bytes = container_size::of_disk(new.size_bytes, &topology);
             }
@@ -250,7 +248,7 @@ impl Disks {
         new: &NewDisk,
         too_few_nodes: fn(String) -> AdminError,
     ) -> Result<(), AdminError> {
-        self.check_new_settings(new).await?;
+        Self::check_new_settings(new)?;
         // From the root: the cached list may lack a node that has just joined.
         check_copies(
             &self.cluster.topology().await?,
@@ -260,17 +258,10 @@ impl Disks {
     }
 
     /// The checks of a new disk that do not depend on the number of nodes.
-    async fn check_new_settings(&self, new: &NewDisk) -> Result<(), AdminError> {
+    fn check_new_settings(new: &NewDisk) -> Result<(), AdminError> {
         check_disk_name(&new.name).map_err(AdminError::invalid)?;
         new.policy.check().map_err(AdminError::invalid)?;
         check_size(new.size_bytes, new.policy.block_size)?;
-        self.cluster.check_policy_level(&new.policy).await?;
-        self.cluster
-            .check_options_level(&new.options.extensions)
-            .await?;
-        self.cluster
-            .check_erasure_level(new.options.erasure())
-            .await?;
         // The root checks this too; here it keeps oversized input out of its log.
         if new.description.len() > DESCRIPTION_BYTES_MAX {
             let text = format!("the description is longer than {DESCRIPTION_BYTES_MAX} bytes");
@@ -362,23 +353,5 @@ mod tests {
         let message_bytes = usize::try_from(message_bytes).unwrap();
         assert!(check_fits(message_bytes / 2).is_ok());
         assert!(check_fits(message_bytes / 8 * 7).is_err());
-    }
-
-    #[test]
-    fn only_a_disk_with_options_needs_the_upgrade() {
-        let mut new = new_disk(1, "a".into(), 4096, Policy::default(), String::new());
-        assert_eq!(create_command(new.clone()).level(), 1);
-        new.options.protected = true;
-        let needed = create_command(new).level();
-        assert_eq!(needed, 2);
-        let refusal = hedgerow_protocol::RootRefusal::FeatureLevel {
-            needed,
-            committed: 1,
-        };
-        let AdminError::Refused(kind, text) = refusal.into() else {
-            panic!("nothing was changed");
-        };
-        assert_eq!(kind, RefusalKind::NEEDS_UPGRADE);
-        assert!(text.contains("hedgerow cluster upgrade"), "{text}");
     }
 }

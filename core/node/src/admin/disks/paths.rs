@@ -8,8 +8,8 @@ use bytes::Bytes;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_ports::{BlockError, ReservationChange};
 use hedgerow_protocol::{
-    DiskEntries, DiskEntry, DiskPort, DiskRecord, LEVEL_CLUSTERED, LEVEL_SAFE_DEFAULTS, PathReply,
-    PathRequest, PortReport, PortState, RefusalKind, RegistrationReport, ReservationReport,
+    DiskEntries, DiskEntry, DiskPort, DiskRecord, LEVEL_SAFE_DEFAULTS, PathReply, PathRequest,
+    PortReport, PortState, RefusalKind, RegistrationReport, ReservationReport,
 };
 use hedgerow_proxy::PathClient;
 
@@ -27,7 +27,6 @@ impl Disks {
         owner: Option<TenantId>,
         request: PathRequest,
     ) -> Result<PathReply, AdminError> {
-        self.cluster.check_level(LEVEL_CLUSTERED).await?;
         let (PathRequest::Ports(name)
         | PathRequest::RankedPorts(name)
         | PathRequest::Reservations(name)

@@ -10,14 +10,12 @@ use futures_util::FutureExt as _;
 use hedgerow_env::TenantId;
 use hedgerow_pages::root::check_policy_change;
 use hedgerow_protocol::{
-    AdminReply, DiskEntry, LEVEL_HEALING, LEVEL_SOLE_HOLDER, PlacementRule, PolicyChange,
-    RefusalKind, RootCommand, RootRefusal, SetPolicy, Topology, check_data_centre_names,
-    is_unfinished, unfinished_advice,
+    AdminReply, DiskEntry, PlacementRule, PolicyChange, RefusalKind, RootCommand, SetPolicy,
+    Topology, is_unfinished, unfinished_advice,
 };
 
 use super::reach::is_nqn;
 use super::{Disks, erasure};
-use crate::admin::cluster::GROUP_TIMEOUT;
 use crate::admin::lookup::refuse_new_mark;
 use crate::admin::nodes::stop_warning;
 use crate::control::AdminError;
@@ -52,8 +50,6 @@ impl Disks {
         if !change.makes_clustered() || entry.record.policy.clustered {
             return Ok(());
         }
-        // Otherwise the operator would disconnect the hosts, only to be refused by the root.
-        self.cluster.check_level(LEVEL_SOLE_HOLDER).await?;
         let clients = self.holders.clients_of(entry.record.disk).boxed().await;
         let Some(host) = clients.iter().find(|client| is_nqn(client)) else {
             return Ok(());
@@ -64,23 +60,6 @@ impl Disks {
             entry.record.name
         );
         Err(AdminError::Refused(RefusalKind::IN_USE, text))
-    }
-
-    /// Checks that the new disk `name` can be kept within data centres of these names.
-    pub(super) async fn check_data_centres(
-        &self,
-        name: &str,
-        data_centres: &[String],
-    ) -> Result<(), AdminError> {
-        check_data_centre_names(data_centres).map_err(AdminError::invalid)?;
-        // The command is of level 2, where the root would store the names and nothing would obey
-        // them. A level is never lowered, so the check still holds when the command is applied.
-        let listed = self.groups.disk_entries(Some(name), GROUP_TIMEOUT).await?;
-        let (needed, committed) = (LEVEL_HEALING, listed.feature_level);
-        if committed < needed {
-            return Err(RootRefusal::FeatureLevel { needed, committed }.into());
-        }
-        Ok(())
     }
 }
 

@@ -12,8 +12,7 @@ use hedgerow_env::{BoxFuture, TenantId};
 use hedgerow_net::GroupError;
 use hedgerow_protocol::{
     AdminReply, DISK_PAGE_MAX, DiskEntries, DiskEntry, DiskRecord, DiskReport, DiskUsage,
-    Extensions, FEATURE_LEVEL, LEVEL_1_WARNING, LEVEL_DISK_OPTIONS, LEVEL_SAFE_DEFAULTS,
-    NodeRequest, Topology,
+    Extensions, FEATURE_LEVEL, LEVEL_SAFE_DEFAULTS, NodeRequest, Topology,
 };
 
 use super::reach::{self, Offer};
@@ -103,9 +102,6 @@ impl Disks {
                 let mut entry = DiskEntry::from(record);
                 entry.options.protected = protected;
                 listed.entries.push(entry);
-            }
-            if listed.feature_level < LEVEL_DISK_OPTIONS {
-                warnings.push(LEVEL_1_WARNING.to_owned());
             }
             let mut report = self.reports_measuring(listed, measuring).await.remove(0);
             report.warnings.extend(warnings);

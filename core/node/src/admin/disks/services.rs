@@ -4,8 +4,8 @@
 //! request is refused.
 
 use hedgerow_protocol::{
-    ClassRecord, DiskEdit, Encryption, Extensions, LEVEL_SERVICES, Policy, RefusalKind,
-    ServicesEdit, TAG_SCSI_EDIT, TAG_SHARE_EDIT,
+    ClassRecord, DiskEdit, Encryption, Extensions, Policy, RefusalKind, ServicesEdit,
+    TAG_SCSI_EDIT, TAG_SHARE_EDIT,
 };
 
 use crate::control::AdminError;
@@ -70,18 +70,6 @@ pub(super) fn class_warning(class: &ClassRecord, policy: &Policy) -> Option<Stri
         format!(
             "class {name} {does}, but deduplication stays {stays} for this disk: it is fixed when \
              a disk is created"
-        )
-    })
-}
-
-/// What a new disk of a built-in class lacks below feature level 8.
-pub(super) fn level_warning(class: &ClassRecord) -> Option<String> {
-    let full = ClassRecord::built_in_named(&class.name)?;
-    (full.policy != class.policy).then(|| {
-        format!(
-            "this disk of class {} is not deduplicated: that needs feature level \
-             {LEVEL_SERVICES}, which `hedgerow cluster upgrade` commits",
-            class.name
         )
     })
 }

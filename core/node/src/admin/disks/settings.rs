@@ -94,7 +94,6 @@ pub(super) fn policy_change(
     };
     let cache = edit.services().client_cache;
     let cache = cache.or(class.map(|class| class.client_cache));
-    // A change that leaves the cache alone works below feature level 8.
     change.set_services(&ServicesEdit {
         client_cache: cache.filter(|cache| *cache != present.client_cache),
         ..ServicesEdit::default()

@@ -8,9 +8,9 @@ use std::slice;
 
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AdminReply, DiskEdit, DiskEntry, DiskRecord, LEVEL_FILES, NewDisk, RefusalKind,
-    SHARE_ADDRESS_BYTES, ShareEdit, ShareQuery, ShareShape, ShareStatus, ShareSummary,
-    TAG_SECURE_EXPORTS, check_share_size,
+    AdminReply, DiskEdit, DiskEntry, DiskRecord, NewDisk, RefusalKind, SHARE_ADDRESS_BYTES,
+    ShareEdit, ShareQuery, ShareShape, ShareStatus, ShareSummary, TAG_SECURE_EXPORTS,
+    check_share_size,
 };
 
 use super::Disks;
@@ -51,13 +51,12 @@ pub(in crate::admin) fn make_share(
 
 impl Disks {
     /// Makes `new`, which `edit` has planned, a share of its size.
-    pub(super) async fn plan_share(
+    pub(super) fn plan_share(
         &self,
         owner: Option<TenantId>,
         new: &mut NewDisk,
         (edit, share): (&DiskEdit, &ShareEdit),
     ) -> Result<(), AdminError> {
-        self.cluster.check_level(LEVEL_FILES).await?;
         if share.awaits_restore && owner.is_some() {
             let text = "only an operator can restore a share";
             return Err(AdminError::Refused(RefusalKind::FORBIDDEN, text.into()));
@@ -80,10 +79,6 @@ impl Disks {
     ) -> Result<BTreeMap<VirtualDiskId, ShareStatus>, AdminError> {
         if disks.is_empty() {
             return Ok(BTreeMap::new());
-        }
-        match self.cluster.check_level(LEVEL_FILES).await {
-            Err(AdminError::Refused(..)) => return Ok(BTreeMap::new()),
-            other => other?,
         }
         let shares = self.lookup.ask_shares(ShareQuery::Of(disks)).await?;
         Ok(shares.into_iter().map(|one| (one.disk, one)).collect())

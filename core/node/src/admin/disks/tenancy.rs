@@ -8,8 +8,9 @@ use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_pages::root::check_policy_change;
 use hedgerow_protocol::{
     AccessRules, ClassRecord, DISK_NAME_BYTES_MAX, DISK_PAGE_MAX, DiskEdit, DiskEntries, DiskEntry,
-    DiskRange, DiskReport, DiskTenancy, Extensions, LEVEL_GUARDS, NewDisk, PolicyChange,
-    RootCommand, TAG_OPEN_ON_PURPOSE, TenancyAnswer, TenancyCommand, TenancyQuery, TenancyReply,
+    DiskRange, DiskReport, DiskTenancy, Extensions, NewDisk, PolicyChange, RootCommand,
+    TAG_OPEN_ON_PURPOSE, TenancyAnswer, TenancyCommand, TenancyQuery, TenancyReply,
+    check_data_centre_names,
 };
 
 use super::buckets::check_no_access_rules;
@@ -17,9 +18,9 @@ use super::{
     Disks, LIST_REPLY_BYTES_MAX, erasure, handover, new_disk, reach, report_bytes, services,
     settings, shares,
 };
-use crate::admin::cluster::{GROUP_TIMEOUT, changed_meanwhile};
-use crate::admin::lookup::{no_such_disk, owns};
-use crate::control::AdminError;
+use crate::admin::cluster::changed_meanwhile;
+use crate::admin::lookup::no_such_disk;
+use crate::control::{AdminError, unexpected_answer};
 
 /// The largest sector that Windows supports.
 const CSV_BLOCK_BYTES_MAX: u32 = 4096;
@@ -47,7 +48,7 @@ impl Disks {
         };
         self.settle_rules(edit, None, &mut tenancy.rules).await?;
         self.secrets.wrap_chap(edit, &mut tenancy.rules).await?;
-        self.pass_on_opening(edit, &mut tenancy).await?;
+        Self::pass_on_opening(edit, &mut tenancy);
         let policy = settings::new_policy(edit, class);
         if tenancy.rules.scsi().csv && policy.block_size > CSV_BLOCK_BYTES_MAX {
             let text = "Windows needs a block size of 512 or 4096 for a Cluster Shared Volume";
@@ -60,27 +61,17 @@ impl Disks {
         new.options
             .set_erasure(erasure::after_edit(edit, class, None)?);
         if let Some(names) = edit.data_centres.as_ref().filter(|names| !names.is_empty()) {
-            self.check_data_centres(&new.name, names).await?;
+            check_data_centre_names(names).map_err(AdminError::invalid)?;
             new.options.set_data_centres(names);
         }
         Ok((new, tenancy, named))
     }
 
     /// Tells the root that a new disk is to be open even if the cluster closes new disks.
-    pub(super) async fn pass_on_opening(
-        &self,
-        edit: &DiskEdit,
-        tenancy: &mut DiskTenancy,
-    ) -> Result<(), AdminError> {
+    pub(super) fn pass_on_opening(edit: &DiskEdit, tenancy: &mut DiskTenancy) {
         if edit.opens_on_purpose() {
-            match self.cluster.check_level(LEVEL_GUARDS).await {
-                Ok(()) => (tenancy.rules.extensions).set(TAG_OPEN_ON_PURPOSE, Vec::new()),
-                // Such a root closes no disk.
-                Err(AdminError::Refused(..)) => {}
-                Err(error) => return Err(error),
-            }
+            (tenancy.rules.extensions).set(TAG_OPEN_ON_PURPOSE, Vec::new());
         }
-        Ok(())
     }
 
     pub(in crate::admin) async fn change_disk(
@@ -111,7 +102,6 @@ impl Disks {
         (policy.extensions).ask_for_options(&entry.options.extensions, &options);
         let erasure = erasure::after_change(edit, class.as_ref(), &entry.options)?;
         if erasure != entry.options.erasure() {
-            self.cluster.check_erasure_level(erasure).await?;
             policy.set_erasure(erasure.into());
         }
         if policy != PolicyChange::default() {
@@ -197,26 +187,18 @@ impl Disks {
         range: DiskRange,
         tenant: Option<TenantId>,
     ) -> Result<(DiskEntries, u64, bool), AdminError> {
-        let query = TenancyQuery::Page {
-            range: range.clone(),
-            tenant,
-        };
-        if let Some(TenancyAnswer::Page {
-            entries,
-            total,
-            has_more,
-        }) = self.lookup.ask_tenancy(query).await?
+        match self
+            .lookup
+            .ask_tenancy(TenancyQuery::Page { range, tenant })
+            .await?
         {
-            return Ok((entries, total, has_more));
+            TenancyAnswer::Page {
+                entries,
+                total,
+                has_more,
+            } => Ok((entries, total, has_more)),
+            _ => Err(unexpected_answer()),
         }
-        let mut listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
-        let entries = &mut listed.entries;
-        entries.retain(|one| one.record.name.contains(&range.search) && owns(tenant, &one.record));
-        let total = entries.len() as u64;
-        entries.retain(|one| one.record.name > range.after);
-        let has_more = entries.len() > range.limit as usize;
-        entries.truncate(range.limit as usize);
-        Ok((listed, total, has_more))
     }
 }
 

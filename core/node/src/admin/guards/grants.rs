@@ -7,20 +7,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use hedgerow_env::TenantId;
 use hedgerow_namespace::Bucket;
 use hedgerow_namespace::events::{self, Notifications};
 use hedgerow_namespace::grants::{self, AccessRows, CloneTarget, Identities, POLICY};
 use hedgerow_protocol::{
-    BucketConfig, BucketRef, DiskEntry, DiskRecord, DiskTenancy, FormerAccess, LEVEL_GUARDS,
-    NewClone, NewDisk, NodeReply, NodeRequest, ObjectAction, ObjectError, ReadSource, RefusalKind,
-    RestoreStep, Roles, RootRefusal, RowAnswer, RowPage, RowRead, SnapshotId, SnapshotRef,
-    TAG_AWAITS_ACCESS, Versioning,
+    BucketConfig, BucketRef, DiskEntry, DiskRecord, DiskTenancy, FormerAccess, NewClone, NewDisk,
+    ObjectAction, ObjectError, ReadSource, RestoreStep, RowAnswer, RowPage, RowRead, SnapshotId,
+    SnapshotRef, TAG_AWAITS_ACCESS, Versioning,
 };
 
 use super::BucketGuards;
-use crate::admin::cluster::GROUP_TIMEOUT;
 use crate::admin::lookup::no_such_disk;
 use crate::control::{AdminError, unexpected_answer};
 
@@ -198,7 +195,6 @@ impl BucketGuards {
                 Box::pin(self.check_private(parent, snapshot, carried, &now)).await?;
             }
             // Also if it is private now, since the parent's owner may share it before the snapshot.
-            self.check_proxies_await_access(name).await?;
             (new.options.extensions).set(TAG_AWAITS_ACCESS, Vec::new());
             return Ok(Notifications::dropped_warnings(
                 then.config(),
@@ -210,7 +206,6 @@ impl BucketGuards {
         let had_rules = inherited.documents.remove(events::DOCUMENT).is_some();
         let is_narrowed = config != inherited;
         if is_narrowed || had_rules || now.void_more_than(&then) {
-            self.check_proxies_await_access(name).await?;
             (new.options.extensions).set(TAG_AWAITS_ACCESS, Vec::new());
         }
         let mut warnings = self.review_grants(&config, name).await;
@@ -233,33 +228,6 @@ impl BucketGuards {
             warnings.extend(grants::kept_grants_warning(&config, name));
         }
         Ok(warnings)
-    }
-
-    /// A proxy of an earlier release would serve a marked clone with its snapshot's grants.
-    async fn check_proxies_await_access(&self, clone: &str) -> Result<(), AdminError> {
-        if self.cluster.binds_grants().await? {
-            return Ok(());
-        }
-        let mut proxies = self
-            .groups
-            .cluster_view(GROUP_TIMEOUT)
-            .await?
-            .topology
-            .nodes
-            .clone();
-        proxies.retain(|node| node.roles.contains(Roles::PROXY));
-        let ask = |node| self.cluster.ask_node(node, &NodeRequest::FeatureLevel);
-        for (node, reply) in proxies.iter().zip(join_all(proxies.iter().map(ask)).await) {
-            if !matches!(reply, Some(NodeReply::FeatureLevel(level)) if level >= LEVEL_GUARDS) {
-                let text = format!(
-                    "{clone} must grant less than its snapshot, which needs every proxy to be up \
-                     and upgraded, or `hedgerow cluster upgrade`; {} is not",
-                    node.name
-                );
-                return Err(AdminError::Refused(RefusalKind::NEEDS_UPGRADE, text));
-            }
-        }
-        Ok(())
     }
 
     /// Gives a clone that [`Self::guard_clone`] has marked the access rows that `request` asks
@@ -345,19 +313,6 @@ impl BucketGuards {
         }
         let (now, then) = self.access_now_and_then(bucket, Some(snapshot)).await?;
         let name = &bucket.record.name;
-        let committed = self.groups.feature_level(GROUP_TIMEOUT).await?;
-        if committed < LEVEL_GUARDS {
-            if now.have_changed_since(&then) {
-                let needed = LEVEL_GUARDS;
-                let refusal = RootRefusal::FeatureLevel { needed, committed };
-                let text = format!(
-                    "reverting {name} would undo changes of its access, versioning or object \
-                     lock; clone the snapshot, or upgrade: {refusal}"
-                );
-                return Err(AdminError::Refused(RefusalKind::from(&refusal), text));
-            }
-            return Ok(Vec::new());
-        }
         let is_off = |rows: &AccessRows| rows.config().versioning == Versioning::Off;
         if is_off(&now) && !is_off(&then) {
             // A revert by an earlier release turned it off, and a key must then have one version.

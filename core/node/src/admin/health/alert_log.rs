@@ -8,8 +8,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hedgerow_protocol::{
-    AlertLogReply, AlertLogRequest, AlertRecord, Expectation, LEVEL_OPERATIONS, LOGGED_ALERTS_MAX,
-    Principal, RecordTable, RefusalKind, digest,
+    AlertLogReply, AlertLogRequest, AlertRecord, Expectation, LOGGED_ALERTS_MAX, Principal,
+    RecordTable, RefusalKind, digest,
 };
 
 use super::Health;
@@ -46,9 +46,6 @@ impl Health {
         expected: &Expectation,
     ) -> Result<AlertLogReply, AdminError> {
         use AlertLogRequest as R;
-        if !request.is_read_only() {
-            self.cluster.check_level(LEVEL_OPERATIONS).await?;
-        }
         let mut reply = AlertLogReply::default();
         match request {
             R::Read { with_ended } => {

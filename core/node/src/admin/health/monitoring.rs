@@ -5,9 +5,9 @@
 
 use hedgerow_env::{TenantId, VirtualDiskId, WallTime};
 use hedgerow_protocol::{
-    Expectation, Extensions, HISTORY_DISKS_MAX, HistorySample, HistorySpan, LEVEL_MONITORING,
-    MetricsQuery, MonitoringReply, MonitoringRequest, Principal, RateSpan, RecordTable,
-    RefusalKind, SpaceSample, SpaceTrend, Traffic,
+    Expectation, Extensions, HISTORY_DISKS_MAX, HistorySample, HistorySpan, MetricsQuery,
+    MonitoringReply, MonitoringRequest, Principal, RateSpan, RecordTable, RefusalKind, SpaceSample,
+    SpaceTrend, Traffic,
 };
 
 use super::Health;
@@ -62,16 +62,12 @@ impl Health {
                 MonitoringReply::Trend(trend.filter(is_recent))
             }
             MonitoringRequest::Sample(space) if *principal == Principal::local() => {
-                self.cluster.check_level(LEVEL_MONITORING).await?;
                 let minute = self.record_minute(space, now).await?;
                 let trend = self.record_trend(&minute, now).await?;
                 self.nodes.record_last_known(now).await?;
                 MonitoringReply::Trend(trend)
             }
             MonitoringRequest::Mail(request) => {
-                if !request.is_read_only() {
-                    self.cluster.check_level(LEVEL_MONITORING).await?;
-                }
                 let answer = self.answer_alerts(principal, AlertReceiver::Mail, request, expected);
                 MonitoringReply::Mail(Box::pin(answer).await?)
             }

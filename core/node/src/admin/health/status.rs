@@ -8,8 +8,8 @@ use futures_util::future::{join, join_all};
 use hedgerow_env::{NodeId, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     BackupHealth, ClusterReport, ClusterView, Condition, ConditionCause, DiskRecord, Extensions,
-    FullStatus, HealthReport, LEVEL_RECOVERY, NodeRecord, NodeReply, NodeRequest, PoolReport,
-    ReplicationReport, Residence, RootAnswer, RootQuery, StatusView, StoreRecord,
+    FullStatus, HealthReport, NodeRecord, NodeReply, NodeRequest, PoolReport, ReplicationReport,
+    Residence, RootAnswer, RootQuery, StatusView, StoreRecord,
 };
 
 use super::Health;
@@ -144,10 +144,8 @@ impl Health {
             self.add_refused_schedules(&disks, &mut health).await?;
             health.set_issued(self.access.announced().await?);
             health.set_unfinished_disks(unfinished(&disks));
-            if health.cluster.feature_level >= LEVEL_RECOVERY {
-                let jobs = self.backups.scheduled_backups().await?.jobs;
-                health.set_backups(&BackupHealth::of(&jobs, self.backups.backup_time()));
-            }
+            let jobs = self.backups.scheduled_backups().await?.jobs;
+            health.set_backups(&BackupHealth::of(&jobs, self.backups.backup_time()));
             Ok(health)
         })
     }

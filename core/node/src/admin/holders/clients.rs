@@ -38,7 +38,7 @@ pub(in crate::admin) fn after_release(disk: &DiskRecord) -> Generation {
 }
 
 impl Holders {
-    /// Asks the nodes and not the root, whose lists lag and exist only from feature level 2 on.
+    /// Asks the nodes and not the root, whose lists lag.
     pub(in crate::admin) async fn sessions(&self, topology: &Topology) -> Sessions {
         let nodes = topology.nodes.iter();
         let asked = nodes

@@ -5,9 +5,7 @@
 use std::time::Duration;
 
 use hedgerow_env::{KeyError, event};
-use hedgerow_protocol::{
-    DiskRecord, Encryption, KeyedReply, KeyedRequest, LEVEL_SERVICES, Policy, RefusalKind,
-};
+use hedgerow_protocol::{DiskRecord, Encryption, KeyedReply, KeyedRequest, Policy, RefusalKind};
 use hedgerow_proxy::{Proxy, ask_proxies};
 
 use super::Holders;
@@ -56,7 +54,6 @@ impl Holders {
         if policy.encryption == Encryption::None {
             return Ok(());
         }
-        self.cluster.check_level(LEVEL_SERVICES).await?;
         self.ask_key_holder(KeyedRequest::Check).await
     }
 

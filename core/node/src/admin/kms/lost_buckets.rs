@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use hedgerow_env::{BoxFuture, KeyError, VirtualDiskId};
 use hedgerow_protocol::{
-    BucketQuery, Condition, ConditionCause, LEVEL_SSE, ObjectError, split_wrapped_secret,
+    BucketQuery, Condition, ConditionCause, ObjectError, split_wrapped_secret,
 };
 
 use super::Kms;
@@ -42,9 +42,9 @@ impl Kms {
             loop {
                 self.env.sleep(PERIOD).await;
                 let leads = root().is_some_and(|replica| replica.leadership().is_leader);
-                let found = match self.groups.directory().view().state.feature_level {
-                    LEVEL_SSE.. if leads => self.buckets_without_key(&mut known).await,
-                    _ => Ok(Vec::new()),
+                let found = match leads {
+                    true => self.buckets_without_key(&mut known).await,
+                    false => Ok(Vec::new()),
                 };
                 if let Ok(found) = found {
                     conditions.set_lost_bucket_keys(found);

@@ -1,5 +1,5 @@
-//! Wraps the secrets that were stored before the cluster had feature level 11 and a key service,
-//! and from level 25 on the authority's key.
+//! Wraps the secrets that were stored in the clear, by a preview or without a key service, and from
+//! level 25 on the authority's key.
 //!
 //! Invariant: each change is a compare-and-set, so a pass may stop anywhere, run on several nodes at
 //! once, and never undoes a concurrent change. It keeps no state.
@@ -10,8 +10,8 @@ use std::time::Duration;
 use hedgerow_env::{Backoff, BoxFuture, event};
 use hedgerow_protocol::{
     AccessKeyRecord, AccountRecord, BackupTargetRecord, DestinationRecord, DiskEntry, DiskTenancy,
-    Envelope, HasSecrets, LEVEL_GUARDS, LEVEL_SAFE_DEFAULTS, PeerRecord, RecordTable, RootCommand,
-    RootOutcome, RootRefusal, TenancyCommand, WebhookRecord, is_wrapped_secret,
+    Envelope, HasSecrets, LEVEL_SAFE_DEFAULTS, PeerRecord, RecordTable, RootCommand, RootOutcome,
+    RootRefusal, TenancyCommand, WebhookRecord, is_wrapped_secret,
 };
 
 use super::Kms;
@@ -42,7 +42,6 @@ impl Kms {
             if self.holders.proxy().is_none() || self.env.key_service().is_err() {
                 return;
             }
-            self.until_level(LEVEL_GUARDS).await;
             let (env, mut pauses) = (&self.env, PAUSES);
             loop {
                 let (level, mut pass) = (self.level(), SweepProgress::default());

@@ -3,8 +3,7 @@
 //! Invariant: gold, silver and bronze are part of the build and are never stored.
 
 use hedgerow_protocol::{
-    ClassRecord, DiskEdit, Edit, LABEL_BYTES_MAX, LEVEL_SERVICES, RecordTable, RefusalKind,
-    check_label,
+    ClassRecord, DiskEdit, Edit, LABEL_BYTES_MAX, RecordTable, RefusalKind, check_label,
 };
 
 use super::Lookup;
@@ -36,10 +35,7 @@ impl Lookup {
     /// The built-in classes, then the others by name.
     pub(in crate::admin) async fn classes(&self) -> Result<Vec<ClassRecord>, AdminError> {
         let own = self.cluster.records::<ClassRecord>(CLASSES, &[]).await?;
-        let mut classes = Vec::new();
-        for class in ClassRecord::built_in() {
-            classes.push(self.within_level(class).await?);
-        }
+        let mut classes = Vec::from_iter(ClassRecord::built_in());
         classes.extend(own.into_iter().map(|(_, class)| class));
         Ok(classes)
     }
@@ -49,22 +45,10 @@ impl Lookup {
         name: &str,
     ) -> Result<ClassRecord, AdminError> {
         if let Some(class) = ClassRecord::built_in_named(name) {
-            return self.within_level(class).await;
+            return Ok(class);
         }
         let (found, _) = self.cluster.record(CLASSES, own_class_key(name)?).await?;
         found.ok_or_else(|| no_such_class(name))
-    }
-
-    /// A built-in class as far as the cluster's feature level allows it.
-    async fn within_level(&self, mut class: ClassRecord) -> Result<ClassRecord, AdminError> {
-        match self.cluster.check_policy_level(&class.policy).await {
-            Err(AdminError::Refused(RefusalKind::NEEDS_UPGRADE, _)) => {
-                (class.policy.deduplication, class.policy.client_cache) = (false, false);
-                class.description += &format!(" from feature level {LEVEL_SERVICES} on");
-            }
-            other => other?,
-        }
-        Ok(class)
     }
 
     pub(in crate::admin) async fn class_of(

@@ -50,13 +50,10 @@ impl Lookup {
         &self,
         disk: VirtualDiskId,
     ) -> Result<DiskEntries, AdminError> {
-        let answer = self.ask_tenancy(TenancyQuery::DiskById(disk)).await?;
-        if let Some(TenancyAnswer::Page { entries, .. }) = answer {
-            return Ok(entries);
+        match self.ask_tenancy(TenancyQuery::DiskById(disk)).await? {
+            TenancyAnswer::Page { entries, .. } => Ok(entries),
+            _ => Err(unexpected_answer()),
         }
-        let mut listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
-        listed.entries.retain(|entry| entry.record.disk == disk);
-        Ok(listed)
     }
 
     pub(in crate::admin) async fn disks(&self) -> Result<Vec<DiskRecord>, AdminError> {

@@ -8,7 +8,7 @@ use hedgerow_protocol::{
 
 use super::Lookup;
 use crate::admin::cluster::GROUP_TIMEOUT;
-use crate::control::AdminError;
+use crate::control::{AdminError, unexpected_answer};
 
 pub(in crate::admin) fn no_such_tenant(name: &str) -> AdminError {
     let name: String = name.chars().take(LABEL_BYTES_MAX + 1).collect();
@@ -58,8 +58,8 @@ impl Lookup {
         tenant: TenantId,
     ) -> Result<Vec<DiskRecord>, AdminError> {
         match self.ask_tenancy(TenancyQuery::DisksOf(tenant)).await? {
-            Some(TenancyAnswer::Disks(records)) => Ok(records),
-            _ => Ok(Vec::new()),
+            TenancyAnswer::Disks(records) => Ok(records),
+            _ => Err(unexpected_answer()),
         }
     }
 
@@ -69,8 +69,8 @@ impl Lookup {
         query: TenancyQuery,
     ) -> Result<(Vec<TenantReport>, TenantId), AdminError> {
         match self.ask_tenancy(query).await? {
-            Some(TenancyAnswer::Tenants { tenants, newest }) => Ok((tenants, newest)),
-            _ => Ok((Vec::new(), TenantId(0))),
+            TenancyAnswer::Tenants { tenants, newest } => Ok((tenants, newest)),
+            _ => Err(unexpected_answer()),
         }
     }
 
@@ -115,15 +115,14 @@ impl Lookup {
         Ok(found.is_some_and(|found| found.record.name == name))
     }
 
-    /// `None` if the root's leader is of a build from before feature level 4.
     pub(in crate::admin) async fn ask_tenancy(
         &self,
         query: TenancyQuery,
-    ) -> Result<Option<TenancyAnswer>, AdminError> {
+    ) -> Result<TenancyAnswer, AdminError> {
         let query = RootQuery::Tenancy(query);
-        Ok(match self.groups.root_query(query, GROUP_TIMEOUT).await? {
-            RootAnswer::Tenancy(answer) => Some(answer),
-            _ => None,
-        })
+        match self.groups.root_query(query, GROUP_TIMEOUT).await? {
+            RootAnswer::Tenancy(answer) => Ok(answer),
+            _ => Err(unexpected_answer()),
+        }
     }
 }

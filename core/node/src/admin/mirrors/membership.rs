@@ -9,9 +9,9 @@ use futures_util::future::try_join_all;
 use hedgerow_env::{Generation, VirtualDiskId};
 use hedgerow_mirror::new_identities;
 use hedgerow_protocol::{
-    DiskEntry, FormerAccess, GROUP_DISKS_MAX, LEVEL_MIRROR_MEMBERS, LEVEL_SAFE_DEFAULTS,
-    MemberChange, MemberIdentity, MemberShape, MirrorPull, MirrorPulled, MirrorRecord, MirrorStep,
-    NONCE_OF_ANOTHER_DISK, PeerRecord, RefusalKind, check_disk_name, digest,
+    DiskEntry, FormerAccess, GROUP_DISKS_MAX, LEVEL_SAFE_DEFAULTS, MemberChange, MemberIdentity,
+    MemberShape, MirrorPull, MirrorPulled, MirrorRecord, MirrorStep, NONCE_OF_ANOTHER_DISK,
+    PeerRecord, RefusalKind, check_disk_name, digest,
 };
 
 use super::Mirrors;
@@ -30,7 +30,7 @@ impl Mirrors {
         mirror: &MirrorRecord,
         change: &MemberChange,
     ) -> Result<Vec<VirtualDiskId>, AdminError> {
-        self.check_member_change(mirror, change).await?;
+        Self::check_member_change(mirror, change)?;
         let (mut disks, mut entries) = (Vec::new(), Vec::new());
         for name in &change.disks {
             let disk = self.lookup.find_for(None, name).await?.disk;
@@ -91,7 +91,7 @@ impl Mirrors {
         mirror: &MirrorRecord,
         change: &MemberChange,
     ) -> Result<(), AdminError> {
-        self.check_member_change(mirror, change).await?;
+        Self::check_member_change(mirror, change)?;
         let mut removed = Vec::new();
         for name in &change.disks {
             let disk = self.lookup.find_for(None, name).await?.disk;
@@ -116,11 +116,7 @@ impl Mirrors {
         self.mirror_step(mirror, Some(change.nonce), step).await
     }
 
-    async fn check_member_change(
-        &self,
-        mirror: &MirrorRecord,
-        change: &MemberChange,
-    ) -> Result<(), AdminError> {
+    fn check_member_change(mirror: &MirrorRecord, change: &MemberChange) -> Result<(), AdminError> {
         if !(1..=GROUP_DISKS_MAX).contains(&change.disks.len()) {
             let text = format!("name 1 to {GROUP_DISKS_MAX} disks");
             return Err(AdminError::invalid(text));
@@ -133,7 +129,7 @@ impl Mirrors {
             let text = format!("peer {peer} has not created mirror {name} yet");
             return Err(AdminError::TryAgain(text));
         }
-        self.cluster.check_level(LEVEL_MIRROR_MEMBERS).await
+        Ok(())
     }
 
     /// Creates a standby for each of the `shapes` at these `positions`.

@@ -9,9 +9,9 @@ use futures_util::future::{join_all, try_join_all};
 use hedgerow_admin::{DiskSettings, StandbySettings};
 use hedgerow_env::event;
 use hedgerow_protocol::{
-    DiskEdit, DiskSetting, LEVEL_CORRUPTION, MemberSettings, MemberShape, MirrorMember,
-    MirrorRecord, MirrorRound, MirrorStep, RecordTable, RefusalKind, SettingOperation,
-    TAG_MEMBER_SETTINGS, TAG_UNMIRRORED_GRANTS,
+    DiskEdit, DiskSetting, MemberSettings, MemberShape, MirrorMember, MirrorRecord, MirrorRound,
+    MirrorStep, RecordTable, RefusalKind, SettingOperation, TAG_MEMBER_SETTINGS,
+    TAG_UNMIRRORED_GRANTS,
 };
 
 use super::Mirrors;
@@ -87,10 +87,6 @@ impl Mirrors {
             Err(AdminError::Refused(RefusalKind::PROTECTED, _)) => true,
             Err(_) => return begun,
         };
-        match self.cluster.check_level(LEVEL_CORRUPTION).await {
-            Err(AdminError::Refused(..)) => return begun,
-            checked => checked?,
-        }
         let mut following = Vec::new();
         for (member, sent) in mirror.members.iter().zip(sent) {
             following.extend(

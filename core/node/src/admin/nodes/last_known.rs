@@ -11,9 +11,9 @@ use futures_util::future::join;
 use hedgerow_admin::PoolDirectories;
 use hedgerow_env::{NodeId, WallTime};
 use hedgerow_protocol::{
-    ClusterReport, DriveReport, Envelope, Extensions, LEVEL_CORRUPTION, NodeDrives, NodeRecord,
-    NodeReply, NodeRequest, PoolReport, RECORD_VALUE_BYTES_MAX, RecordTable, SmartReport,
-    SmartVerdict, encode,
+    ClusterReport, DriveReport, Envelope, Extensions, NodeDrives, NodeRecord, NodeReply,
+    NodeRequest, PoolReport, RECORD_VALUE_BYTES_MAX, RecordTable, SmartReport, SmartVerdict,
+    encode,
 };
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,6 @@ use crate::admin::cluster::GROUP_TIMEOUT;
 use crate::control::{AdminError, Pending};
 
 pub(super) const TABLE: RecordTable = RecordTable(20);
-const LEVEL: u16 = LEVEL_CORRUPTION;
 const INVENTORY: &[u8] = b"i";
 const CONTACTS: &[u8] = b"c";
 /// A contact takes at most 18 bytes, so this many fit into a record.
@@ -90,9 +89,6 @@ impl Nodes {
     pub(in crate::admin) fn record_last_known(&self, now: WallTime) -> Pending<'_, ()> {
         Box::pin(async move {
             let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
-            if view.state.feature_level < LEVEL {
-                return Ok(());
-            }
             let nodes = &view.topology.nodes;
             let pools = self.cluster.ask_unless_down(nodes, &NodeRequest::Pools);
             let drives = self.cluster.ask_unless_down(nodes, &NodeRequest::Drives);
@@ -167,7 +163,7 @@ impl Nodes {
         let is_silent = |node: &&NodeRecord| report.pools.iter().all(|(id, _)| *id != node.node);
         let silent = report.status.view.nodes.iter().filter(is_silent);
         let silent = Vec::from_iter(silent.map(|node| inventory_key(node.node)));
-        if silent.is_empty() || report.feature_level < LEVEL {
+        if silent.is_empty() {
             return;
         }
         let rows = self.cluster.records::<Inventory>(TABLE, INVENTORY).await;

@@ -95,7 +95,7 @@ impl Nodes {
         named: &str,
         check_only: bool,
     ) -> Result<AdminReply, AdminError> {
-        let view = self.cluster.healing_view().await?;
+        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
         match naming::find(&view, named)? {
             Named::Member(record) if check_only => {
                 self.check_change(&view, record, NodeChange::Remove).await?;
@@ -108,7 +108,7 @@ impl Nodes {
 
     /// Removes `node` if another has taken its name and address.
     pub(crate) async fn remove_if_replaced(&self, node: NodeId) -> Result<(), AdminError> {
-        let view = self.cluster.healing_view().await?;
+        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
         if (view.state.node(node)).is_some_and(|status| status.replaced_by.is_some()) {
             self.change_node(node, NodeChange::Remove).await?;
         }
@@ -129,7 +129,7 @@ impl Nodes {
             }
             None => NodeChange::EndMaintenance,
         };
-        let view = self.cluster.healing_view().await?;
+        let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
         let node = naming::member(&view, named)?.node;
         let mut granted = self.change_node(node, change).await?;
         let began_at = self.env.cluster_time().estimate;

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use hedgerow_protocol::{
-    LEVEL_CLUSTERED, PairCommand, PairRequest, PairStatus, RootAnswer, RootCommand, RootOutcome,
-    RootQuery, check_label,
+    PairCommand, PairRequest, PairStatus, RootAnswer, RootCommand, RootOutcome, RootQuery,
+    check_label,
 };
 
 use super::Nodes;
@@ -24,7 +24,6 @@ impl Nodes {
         &self,
         request: PairRequest,
     ) -> Result<Vec<PairStatus>, AdminError> {
-        self.cluster.check_level(LEVEL_CLUSTERED).await?;
         if let PairRequest::Failover { pair, .. } | PairRequest::Remove { pair } = &request {
             check_label("pair", pair, "").map_err(AdminError::invalid)?;
         }

@@ -11,8 +11,8 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_net::Peer;
 use hedgerow_pages::root::absence::counted;
 use hedgerow_protocol::{
-    AdminReply, ClusterView, Expectation, LEVEL_COUNTERS, LEVEL_SAFE_DEFAULTS, Liveness,
-    NodeRecord, NodeReply, NodeRequest, PoolChange, PoolReport, RefusalKind, RootRefusal,
+    AdminReply, ClusterView, Expectation, LEVEL_SAFE_DEFAULTS, Liveness, NodeRecord, NodeReply,
+    NodeRequest, PoolChange, PoolReport, RefusalKind,
 };
 
 use super::Nodes;
@@ -38,10 +38,6 @@ impl Nodes {
         expected: &Expectation,
     ) -> Result<AdminReply, AdminError> {
         let committed = self.groups.feature_level(GROUP_TIMEOUT).await?;
-        if committed < LEVEL_COUNTERS {
-            let needed = LEVEL_COUNTERS;
-            return Err(RootRefusal::FeatureLevel { needed, committed }.into());
-        }
         let view = self.view_after_rejoin(node).await?;
         let record = naming::member(&view, node)?;
         let name = &record.name;

@@ -29,7 +29,13 @@ impl Nodes {
                 Ok(RecoveryReply::Report(report.map_err(AdminError::invalid)?))
             }
             RecoveryRequest::Finish => {
-                let mut row = self.cluster.healing_view().await?.state.settings.clone();
+                let mut row = self
+                    .groups
+                    .cluster_view(GROUP_TIMEOUT)
+                    .await?
+                    .state
+                    .settings
+                    .clone();
                 if row.settings.is_held() {
                     row.settings.set_held(false);
                     self.set_settings(row.revision, row.settings).await?;

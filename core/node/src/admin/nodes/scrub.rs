@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
-    AdminReply, ClusterView, Extensions, LEVEL_HEALING, Liveness, MetadataScrub, NodeRecord,
-    NodeReply, NodeRequest, NodeScrub, RefusalKind, Roles, ScrubAction, ScrubAnswer,
+    AdminReply, ClusterView, Extensions, Liveness, NodeRecord, NodeReply, NodeRequest, NodeScrub,
+    RefusalKind, Roles, ScrubAction, ScrubAnswer,
 };
 
 use super::Nodes;
@@ -19,8 +19,6 @@ use crate::control::AdminError;
 
 /// Longer than for a status: a node that misses the start is not checked.
 const SCRUB_TIMEOUT: Duration = Duration::from_secs(2);
-/// How a node of an earlier release refuses a scrub if it has only metadata.
-const OLDER_REFUSAL: &str = "the data service is not running";
 
 impl Nodes {
     /// Answers `Scrub`.
@@ -61,30 +59,9 @@ impl Nodes {
             .node_request(&peer, &request, SCRUB_TIMEOUT)
             .await
         {
-            Some(NodeReply::Scrub(mut pools)) => {
-                // A node of an earlier release does not say that it has no metadata to check.
-                let is_older = pools.iter().all(|pool| pool.metadata().is_none());
-                if let Some(first) = pools.first_mut().filter(|_| is_older)
-                    && !node.roles.contains(Roles::PAGES)
-                {
-                    let mut none = MetadataScrub::default();
-                    (none.started, none.finished) =
-                        (first.progress.as_ref().map(|it| it.started), true);
-                    first.add_metadata(&none);
-                }
-                ScrubAnswer::Pools(pools)
-            }
-            Some(NodeReply::Refused(reason))
-                if reason == OLDER_REFUSAL && !node.roles.contains(Roles::HBLOCK) =>
-            {
-                ScrubAnswer::TooOld
-            }
-            Some(_) => ScrubAnswer::Silent,
+            Some(NodeReply::Scrub(pools)) => ScrubAnswer::Pools(pools),
             None if view.liveness_of(node) != Liveness::Up => ScrubAnswer::Down,
-            None => match self.groups.node_level(&peer, SCRUB_TIMEOUT).await {
-                Some(level) if level < LEVEL_HEALING => ScrubAnswer::TooOld,
-                _ => ScrubAnswer::Silent,
-            },
+            _ => ScrubAnswer::Silent,
         };
         NodeScrub {
             node: node.node,

@@ -1,8 +1,6 @@
 //! Reads and changes the settings of the cluster.
 
-use hedgerow_protocol::{
-    AdminReply, LEVEL_GUARDS, RootCommand, RootOutcome, Settings, SettingsRow,
-};
+use hedgerow_protocol::{AdminReply, RootCommand, RootOutcome, Settings, SettingsRow};
 
 use super::Nodes;
 use crate::admin::cluster::{GROUP_TIMEOUT, unexpected};
@@ -29,11 +27,12 @@ impl Nodes {
         if settings.trash_time() > hedgerow_protocol::TRASH_TIME_MAX {
             return Err(AdminError::invalid("trash-time must be at most 366 days"));
         }
-        if settings.chosen_lock_override() == Some(false) || settings.chosen_closing() == Some(true)
-        {
-            self.cluster.check_level(LEVEL_GUARDS).await?;
-        }
-        let feature_level = self.cluster.healing_view().await?.state.feature_level;
+        let feature_level = self
+            .groups
+            .cluster_view(GROUP_TIMEOUT)
+            .await?
+            .state
+            .feature_level;
         let row = SettingsRow {
             revision: revision.saturating_add(1),
             settings: settings.clone(),

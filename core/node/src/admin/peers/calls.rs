@@ -17,9 +17,8 @@ use hedgerow_net::{
     ServiceId,
 };
 use hedgerow_protocol::{
-    LEVEL_MIRRORS, MirrorPull, MirrorPulled, PEERS_MAX, PeerAction, PeerAdvert, PeerAnswer,
-    PeerCall, PeerReach, PeerRecord, RefusalKind, SERVICE_PEERS, decode, encode,
-    protocol_version_of,
+    MirrorPull, MirrorPulled, PEERS_MAX, PeerAction, PeerAdvert, PeerAnswer, PeerCall, PeerReach,
+    PeerRecord, RefusalKind, SERVICE_PEERS, decode, encode,
 };
 
 use super::{Peers, rules};
@@ -126,7 +125,6 @@ impl PeerClients {
         };
         let options = CallOptions {
             lane,
-            least_version: protocol_version_of(LEVEL_MIRRORS),
             ..CallOptions::within(timeout)
         };
         let (rpc, to) = (

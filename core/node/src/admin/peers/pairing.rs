@@ -5,9 +5,9 @@
 
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{
-    JOIN_TOKEN_SECONDS_MAX, LEVEL_MIRRORS, PEERS_MAX, PeerAction, PeerAnswer, PeerIdentity,
-    PeerInvitation, PeerLink, PeerOffer, PeerRecord, PeerReply, PeerSecret, PeerTicket,
-    RefusalKind, Sha256Hash, check_label,
+    JOIN_TOKEN_SECONDS_MAX, PEERS_MAX, PeerAction, PeerAnswer, PeerIdentity, PeerInvitation,
+    PeerLink, PeerOffer, PeerRecord, PeerReply, PeerSecret, PeerTicket, RefusalKind, Sha256Hash,
+    check_label,
 };
 
 use super::{Peers, calls, needs_tls, no_such_peer, rules};
@@ -57,7 +57,6 @@ impl Peers {
         fixed_addresses: Vec<String>,
     ) -> Result<PeerTicket, AdminError> {
         check_label("peer", name, "").map_err(AdminError::invalid)?;
-        self.cluster.check_level(LEVEL_MIRRORS).await?;
         let identity = self.own_identity()?;
         if self.pki.is_being_secured().await? {
             return Err(needs_tls());

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use hedgerow_env::{HostCertificate, TenantId, WallTime};
 use hedgerow_protocol::{
-    CREDENTIAL_SECONDS_MAX, HOST_CERTIFICATES_MAX, HostCertificateRecord, LEVEL_HOST_LOGINS,
-    PkiReply, RecordTable, RefusalKind, RevocationList, TAG_HOST_AUTHORITY, check_host_name,
+    CREDENTIAL_SECONDS_MAX, HOST_CERTIFICATES_MAX, HostCertificateRecord, PkiReply, RecordTable,
+    RefusalKind, RevocationList, TAG_HOST_AUTHORITY, check_host_name,
 };
 
 use super::signer::{HostOrder, Signer};
@@ -40,7 +40,6 @@ impl Pki {
         let digest = signer
             .key_digest(signing_request)
             .map_err(AdminError::invalid)?;
-        self.cluster.check_level(LEVEL_HOST_LOGINS).await?;
         let owner = match &tenant {
             Some(name) => {
                 let tenant = self.lookup.tenant_named(name).await;

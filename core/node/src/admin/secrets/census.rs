@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use hedgerow_env::KeyError;
 use hedgerow_protocol::{
     AccessKeyRecord, AccountRecord, AuthorityRecord, BackupTargetRecord, DestinationRecord,
-    HasSecrets, LEVEL_MIRRORS, NodeKeys, NodeRecord, RecordTable, RewrapProgress, SecretsKeyRecord,
+    HasSecrets, NodeKeys, NodeRecord, RecordTable, RewrapProgress, SecretsKeyRecord,
     SecretsKeyReply, SecretsKeyRequest, SecretsReport, WebhookRecord, split_wrapped_secret,
 };
 
@@ -94,11 +94,9 @@ impl Secrets {
             let name = format!("backup target {}", target.name);
             census.count(&mut target, &name);
         }
-        if self.groups.directory().view().state.feature_level >= LEVEL_MIRRORS {
-            for mut peer in self.lookup.peers().await? {
-                let name = format!("peer {}", peer.name);
-                census.count(&mut peer, &name);
-            }
+        for mut peer in self.lookup.peers().await? {
+            let name = format!("peer {}", peer.name);
+            census.count(&mut peer, &name);
         }
         let destinations = self
             .cluster

@@ -10,7 +10,6 @@ mod census;
 use std::sync::Arc;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_net::GroupClient;
 use hedgerow_protocol::{AccessRules, DiskEdit, Edit, HasSecrets, is_wrapped_secret};
 use hedgerow_proxy::{RingError, SecretKeys};
 
@@ -20,7 +19,6 @@ use crate::control::AdminError;
 
 /// Wraps and unwraps the secrets that the root stores.
 pub(super) struct Secrets {
-    groups: GroupClient,
     cluster: Arc<ClusterClient>,
     lookup: Arc<Lookup>,
     /// Shared with this node's proxy, if it has one.
@@ -51,7 +49,6 @@ impl Secrets {
         secret_keys: SecretKeys,
     ) -> Arc<Self> {
         Arc::new(Self {
-            groups: cluster.groups().clone(),
             cluster: Arc::clone(cluster),
             lookup: Arc::clone(lookup),
             secret_keys,

@@ -1,10 +1,10 @@
 //! The gate that every administrative request passes: the role check, the audit log and tasks.
 //! Also the requests on tokens, the audit log, tasks and idempotency keys.
 //!
-//! Invariants: a request that the role does not allow reaches no handler; from feature level 4 on,
-//! a change is attempted only after the root has stored its audit entry. The one exception is a
-//! join, whose caller is not authenticated until it has succeeded. The reads and writes of one
-//! transfer share an entry.
+//! Invariants: a request that the role does not allow reaches no handler; a change is attempted
+//! only after the root has stored its audit entry. The exceptions are a join, whose caller is not
+//! authenticated until it has succeeded, and an upgrade from a level without an audit log. The reads
+//! and writes of one transfer share an entry.
 //! Does not: confine a tenant to its own disks (`scope` does).
 
 use futures_util::FutureExt as _;

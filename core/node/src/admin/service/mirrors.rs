@@ -1,7 +1,7 @@
 //! Routes each [`MirrorRequest`] to the layer of mirrors, or to the mirror driver for a comparison.
 
 use hedgerow_protocol::{
-    LEVEL_MIRRORS, MirrorAction, MirrorReply, MirrorRequest, MirrorRole, NewMirror, RefusalKind,
+    MirrorAction, MirrorReply, MirrorRequest, MirrorRole, NewMirror, RefusalKind,
 };
 
 use super::AdminService;
@@ -14,12 +14,6 @@ impl AdminService {
         request: MirrorRequest,
     ) -> Result<MirrorReply, AdminError> {
         use MirrorRequest as R;
-        match (self.cluster.check_level(LEVEL_MIRRORS).await, &request) {
-            (Err(AdminError::Refused(..)), R::List(None)) => {
-                return Ok(MirrorReply::Mirrors(Vec::new()));
-            }
-            (checked, _) => checked?,
-        }
         let handler = match_boxed!(request {
             R::List(name) => {
                 let mut mirrors = match name {

@@ -1,7 +1,6 @@
 //! Requests on snapshots, clones and the contents of disks (docs/protocol/snapshots.md).
 //!
-//! Invariants: with an `owner`, which is the tenant that asks, another's disk is *not found*; below
-//! feature level 5 every request is refused with the advice to upgrade.
+//! Invariant: with an `owner`, which is the tenant that asks, another's disk is *not found*.
 
 mod changes;
 mod clone;
@@ -19,8 +18,8 @@ use std::sync::Arc;
 use hedgerow_env::Env;
 use hedgerow_net::{GroupClient, Rpc};
 use hedgerow_protocol::{
-    Extensions, LEVEL_SNAPSHOTS, Principal, ReadSource, RootCommand, RootOutcome, SnapshotCommand,
-    SnapshotOutcome, SnapshotRecord, SnapshotReply, SnapshotReport, SnapshotRequest,
+    Extensions, Principal, ReadSource, RootCommand, RootOutcome, SnapshotCommand, SnapshotOutcome,
+    SnapshotRecord, SnapshotReply, SnapshotReport, SnapshotRequest,
 };
 
 pub(super) use self::create::SnapshotSpec;
@@ -120,7 +119,6 @@ impl Snapshots {
     ) -> Result<SnapshotReply, AdminError> {
         use SnapshotRequest as R;
         let owner = caller.tenant();
-        self.cluster.check_level(LEVEL_SNAPSHOTS).await?;
         let handler = match_boxed!(request {
             R::List { disk, after, limit, with_space } =>
                 self.list_snapshots(owner, &disk, (after, limit), with_space).await,

@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use hedgerow_env::{Generation, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    BucketCommand, DiskEntry, DiskRecord, LEVEL_GUARDS, Principal, RefusalKind, RootCommand,
-    SnapshotCommand, SnapshotId, SnapshotRecord, SnapshotRef, SnapshotReply, TAG_UNDO_SNAPSHOT,
+    BucketCommand, DiskEntry, DiskRecord, Principal, RefusalKind, RootCommand, SnapshotCommand,
+    SnapshotId, SnapshotRecord, SnapshotRef, SnapshotReply, TAG_UNDO_SNAPSHOT,
 };
 
 use super::{SnapshotSpec, Snapshots};
@@ -25,8 +25,6 @@ const REVERT_TIMEOUT: Duration = Duration::from_secs(5);
 const REVERT_PAUSE: Duration = Duration::from_millis(50);
 /// Attempts to revert a disk between its release and the next request for it.
 const REVERTS_MAX: usize = 4;
-const UNGUARDED_WARNING: &str = "below feature level 11, a host that still has the disk mounted can \
-    write into the reverted data: unmount it everywhere, and run `hedgerow cluster upgrade`";
 
 /// The generation that `disk` has once it is detached, unless something else has happened to it
 /// since the requester saw `seen`. A release raises the generation by one; an attach and a release,
@@ -90,7 +88,7 @@ impl Snapshots {
         if is_as_seen && revert.takes_undo {
             undo = self.take_undo(caller, &entry, &revert).boxed().await?;
         }
-        let (record, mut warning) = match &undo {
+        let (record, warning) = match &undo {
             Some(undo) => self.revert_after(caller, undo.id, &revert).boxed().await?,
             None if is_as_seen => self.begin_revert(caller, &entry, &revert).boxed().await?,
             // Under another generation this is a retry or is refused, and the root knows which.
@@ -102,11 +100,6 @@ impl Snapshots {
         // The revert has begun, so a failure to see its end is not one of the request.
         let reverted = self.await_reverted(record.disk);
         self.env.timeout(REVERT_TIMEOUT, reverted).await.ok();
-        if !entry.options.is_bucket()
-            && let Err(AdminError::Refused(..)) = self.cluster.check_level(LEVEL_GUARDS).await
-        {
-            warning = Some(UNGUARDED_WARNING.into());
-        }
         let mut reply = self.reply_changed(record, &entry).await;
         if let SnapshotReply::Disk(report) = &mut reply {
             report.warnings.extend(warning.into_iter().chain(grants));
@@ -229,24 +222,22 @@ impl Snapshots {
             let repeated = self.cluster.disk_command(command(Generation(0))).await?;
             return Ok((repeated, None));
         }
-        let Some(overriding) = self.guards.check_locks(caller, bucket, "reverting").await? else {
+        let Some(warning) = self.guards.check_locks(caller, bucket, "reverting").await? else {
             return Ok((self.revert_bucket(&bucket.record, command).await?, None));
         };
-        let is_guarded = overriding.is_guarded;
-        let reverting = self.revert_bucket(&bucket.record, move |generation| match is_guarded {
-            true => RootCommand::Buckets(BucketCommand::RevertLocked {
+        let reverting = self.revert_bucket(&bucket.record, move |generation| {
+            RootCommand::Buckets(BucketCommand::RevertLocked {
                 id,
                 generation,
                 nonce,
-            }),
-            false => command(generation),
+            })
         });
         let (name, owner) = (bucket.record.name.as_str(), bucket.record.tenant);
-        let what = (name, owner, overriding.warning.as_str());
+        let what = (name, owner, warning.as_str());
         let audit = self.access.audit_override_intent(caller, what).await?;
         let reverted = reverting.await;
         self.access.audit_override_outcome(audit, &reverted).await;
-        Ok((reverted?, Some(overriding.warning)))
+        Ok((reverted?, Some(warning)))
     }
 
     /// Any client's request attaches a bucket again, so the revert may lose a few races.

@@ -122,10 +122,6 @@ impl Snapshots {
         (offset, length): (u64, u32),
     ) -> Result<SnapshotReply, AdminError> {
         check_length(length as usize)?;
-        // Older stores refuse all of a copy that is damaged in part.
-        self.cluster
-            .check_level(hedgerow_protocol::LEVEL_CORRUPTION)
-            .await?;
         let opening = self.open_snapshot(self.lookup.snapshot_source(owner, snapshot).await?)?;
         let range = offset..offset.saturating_add(length.into());
         let search = async { (opening.await?.find_unreadable(std::slice::from_ref(&range))).await };

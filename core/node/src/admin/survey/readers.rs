@@ -10,9 +10,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_env::{BlobName, GroupId, StoreId, VirtualDiskId};
 use hedgerow_protocol::{
-    ClusterView, CorruptBlob, DamageAnswer, DamageQuery, DiskReplication, LEVEL_RECOVERY,
-    LEVEL_SAFE_DEFAULTS, LOG_INDEX, Liveness, NAMES_MAX, ReplicationReport, ShardReply,
-    ShardRequest, UnrepairableBlobs,
+    ClusterView, CorruptBlob, DamageAnswer, DamageQuery, DiskReplication, LEVEL_SAFE_DEFAULTS,
+    LOG_INDEX, Liveness, NAMES_MAX, ReplicationReport, ShardReply, ShardRequest, UnrepairableBlobs,
 };
 
 use super::Surveyor;
@@ -108,10 +107,7 @@ impl Surveyor {
     ) -> Option<BTreeSet<VirtualDiskId>> {
         let lacks = |disk: &&DiskReplication| disk.shared().lent.unavailable_bytes > 0;
         let lenders = Vec::from_iter(report.disks.iter().filter(lacks));
-        if lenders.is_empty()
-            || lenders.iter().any(|disk| disk.corrupt_bytes() > 0)
-            || view.state.feature_level < LEVEL_RECOVERY
-        {
+        if lenders.is_empty() || lenders.iter().any(|disk| disk.corrupt_bytes() > 0) {
             return None;
         }
         let down = stores(view, |store| view.store_liveness(store) != Liveness::Up);

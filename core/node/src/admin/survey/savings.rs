@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hedgerow_env::{Instant, TenantId};
 use hedgerow_protocol::{
-    AdminReply, DiskEntry, DiskState, DiskUsage, LEVEL_SERVICES, SavingsReport, Space, TAG_SHARING,
+    AdminReply, DiskEntry, DiskState, DiskUsage, SavingsReport, Space, TAG_SHARING,
 };
 use tokio::sync::Notify;
 
@@ -179,13 +179,13 @@ impl Surveyor {
             entries.sort_by_key(|entry| entry.record.disk);
             entries.dedup_by_key(|entry| entry.record.disk);
         }
-        let mut sum = Space::default();
-        if view.state.feature_level >= LEVEL_SERVICES {
-            let orphans = self.groups.orphan_usage(BACKGROUND_TIMEOUT).await?;
-            sum.unique_bytes = orphans.plain_bytes;
-            sum.compression_saved_bytes = orphans.plain_bytes.saturating_sub(orphans.stored_bytes);
-            sum.stored_bytes = orphans.stored_bytes;
-        }
+        let orphans = self.groups.orphan_usage(BACKGROUND_TIMEOUT).await?;
+        let sum = Space {
+            unique_bytes: orphans.plain_bytes,
+            compression_saved_bytes: orphans.plain_bytes.saturating_sub(orphans.stored_bytes),
+            stored_bytes: orphans.stored_bytes,
+            ..Space::default()
+        };
         let spaces = stream::iter(entries)
             .map(|entry| self.measure_space(entry, BACKGROUND_TIMEOUT))
             .buffer_unordered(DISKS_AT_ONCE);

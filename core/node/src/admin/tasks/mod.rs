@@ -225,10 +225,10 @@ impl Tasks {
             }
             TaskWork::PolicyChange { disk } => match self.entry_if_any(disk).await? {
                 Some(entry) => match self.survey(survey).await? {
-                    (view, Some(report)) => {
+                    (_, Some(report)) => {
                         let copies = self
                             .surveyor
-                            .copies_to_settle(&entry, view, report)
+                            .copies_to_settle(&entry, report)
                             .boxed()
                             .await?;
                         progress::policy_change(Some(&copies))

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use hedgerow_env::{VirtualDiskId, event};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskEntry, PlacementRule, Principal, RefusalKind, Residence,
-    ScrubAction, SnapshotRequest, TaskPhase, TaskWork, TenancyRequest,
+    AdminReply, AdminRequest, DiskEntry, PlacementRule, Principal, Residence, ScrubAction,
+    SnapshotRequest, TaskPhase, TaskWork, TenancyRequest,
 };
 
 use super::progress::{self, Observed};
@@ -155,8 +155,7 @@ impl Tasks {
         work: impl Future<Output = Result<(), AdminError>>,
     ) {
         let cause = match self.env.timeout(TRACKING_TIMEOUT, Box::pin(work)).await {
-            // Below feature level 4 there are no tasks.
-            Ok(Ok(()) | Err(AdminError::Refused(RefusalKind::NEEDS_UPGRADE, _))) => return,
+            Ok(Ok(())) => return,
             Ok(Err(error)) => error.text().to_owned(),
             Err(_) => "timed out".to_owned(),
         };

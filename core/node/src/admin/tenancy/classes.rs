@@ -40,9 +40,6 @@ impl Tenancy {
             ..ClassRecord::default()
         });
         check(&class, edit)?;
-        self.cluster.check_policy_level(&class.policy).await?;
-        self.cluster.check_options_level(&class.extensions).await?;
-        self.cluster.check_erasure_level(class.erasure()).await?;
         let key = own_class_key(name).map_err(|_| exists(name))?;
         // Concurrent creations can pass this together; the table's own limit bounds them.
         let is_full = self
@@ -71,10 +68,6 @@ impl Tenancy {
         edit: &ClassEdit,
     ) -> Result<ClassRecord, AdminError> {
         services::check_fields(&edit.extensions)?;
-        let asked = edit.applied_to(ClassRecord::default());
-        self.cluster.check_policy_level(&asked.policy).await?;
-        self.cluster.check_options_level(&asked.extensions).await?;
-        self.cluster.check_erasure_level(asked.erasure()).await?;
         let change = |present: Option<ClassRecord>| {
             let present = present.ok_or_else(|| no_such_class(name))?;
             let mut class = edit.applied_to(present.clone());

@@ -1,7 +1,5 @@
 //! Requests on tenants, on classes, and on disks with an owner, a class or access rules.
 //!
-//! Invariant: below feature level 4 there are no tenants and only the built-in classes, and a change
-//! is refused with the advice to upgrade.
 //! Does not: decide what a tenant may request (`service/scope.rs` does), or check a quota (the root
 //! does).
 

@@ -2,7 +2,7 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    DEDICATED_PROXIES_MAX, LEVEL_GUARDS, RefusalKind, RootCommand, RootOutcome, RootRefusal,
+    DEDICATED_PROXIES_MAX, RefusalKind, RootCommand, RootOutcome, RootRefusal,
     TAG_COUNTS_SNAPSHOTS, TAG_GRANTED_BY_ID, TenancyCommand, TenancyQuery, TenantEdit,
     TenantRecord, TenantReport, check_label,
 };
@@ -28,6 +28,12 @@ fn check(record: &TenantRecord) -> Result<(), AdminError> {
         )));
     }
     Ok(())
+}
+
+fn check_fields(edit: &TenantEdit) -> Result<(), AdminError> {
+    let mut others = edit.extensions.clone();
+    others.remove(TAG_COUNTS_SNAPSHOTS);
+    check_extensions(&others)
 }
 
 impl Tenancy {
@@ -67,16 +73,14 @@ impl Tenancy {
         name: &str,
         edit: &TenantEdit,
     ) -> Result<TenantReport, AdminError> {
-        self.check_tenant_fields(edit).await?;
+        check_fields(edit)?;
         let mut record = edit.applied_to(TenantRecord {
             nonce,
             name: name.to_owned(),
             ..TenantRecord::default()
         });
         check(&record)?;
-        if self.cluster.binds_grants().await? {
-            record.extensions.set(TAG_GRANTED_BY_ID, Vec::new());
-        }
+        record.extensions.set(TAG_GRANTED_BY_ID, Vec::new());
         for _ in 0..CREATE_ATTEMPTS_MAX {
             let query = TenancyQuery::TenantByName(name.to_owned());
             let (mut found, newest) = self.lookup.ask_tenants(query).await?;
@@ -105,7 +109,7 @@ impl Tenancy {
         revision: u64,
         edit: &TenantEdit,
     ) -> Result<TenantReport, AdminError> {
-        self.check_tenant_fields(edit).await?;
+        check_fields(edit)?;
         let present = self.lookup.tenant_named(name).await?;
         if present.record.tenant != tenant {
             return Err(changed_meanwhile("tenant"));
@@ -123,16 +127,6 @@ impl Tenancy {
             return now.map_err(|error| AdminError::Unknown(error.text().to_owned()));
         }
         Ok(TenantReport { record, ..present })
-    }
-
-    async fn check_tenant_fields(&self, edit: &TenantEdit) -> Result<(), AdminError> {
-        let mut others = edit.extensions.clone();
-        others.remove(TAG_COUNTS_SNAPSHOTS);
-        check_extensions(&others)?;
-        if edit.counts_snapshots() == Some(true) {
-            self.cluster.check_level(LEVEL_GUARDS).await?;
-        }
-        Ok(())
     }
 
     pub(super) async fn delete_tenant(&self, name: &str, id: TenantId) -> Result<(), AdminError> {

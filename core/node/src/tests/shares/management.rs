@@ -2,39 +2,12 @@
 
 use hedgerow_admin::DiskKind;
 use hedgerow_env::TenantId;
-use hedgerow_net::VersionRange;
 use hedgerow_ports::BlockCatalog as _;
-use hedgerow_protocol::{LEVEL_FILES, LEVEL_SERVICES, Principal, Role};
+use hedgerow_protocol::{Principal, Role};
 use hedgerow_proxy::Volumes;
 
 use super::*;
-use crate::tests::cluster::{A_WHILE, Cluster};
-
-#[tokio::test(start_paused = true)]
-async fn a_share_needs_the_upgrade() {
-    let mut cluster = Cluster::empty();
-    cluster.versions = VersionRange {
-        oldest: 1,
-        newest: 3,
-    };
-    let (n1, n2) = (cluster.add(1).await, cluster.add(2).await);
-    let n3 = cluster.add(3).await;
-    cluster.env.sleep(A_WHILE).await;
-    cluster.versions = VersionRange::SPOKEN;
-    let n1 = cluster.restart(1, n1).await;
-    let _others = [cluster.restart(2, n2).await, cluster.restart(3, n3).await];
-    cluster.env.sleep(A_WHILE).await;
-    let admin = n1.admin();
-    admin.finalise(LEVEL_SERVICES, false).await.unwrap();
-    let early = try_create(&admin, "home", json!({})).await;
-    assert_eq!(code(early), ErrorCode::NeedsUpgrade);
-    assert_eq!(admin.list_disks().await.unwrap(), []);
-    assert_eq!(service(&n1).shares().await.unwrap(), []);
-
-    admin.finalise(LEVEL_FILES, false).await.unwrap();
-    create(&admin, "home").await;
-    Mount::of(&n1, "home").await.write("a", "text").await;
-}
+use crate::tests::cluster::Cluster;
 
 #[tokio::test(start_paused = true)]
 async fn a_share_is_shown_with_its_size_and_is_neither_a_block_disk_nor_a_bucket() {

@@ -2,8 +2,6 @@
 
 use futures_util::future::join_all;
 use hedgerow_admin::{AdminClient, Disk, ErrorCode, RoleName, Snapshot};
-use hedgerow_net::VersionRange;
-use hedgerow_protocol::{LEVEL_MANAGEMENT, LEVEL_SNAPSHOTS};
 use serde_json::json;
 
 use super::{blocks, clone, code, create, form, names, read, snapshot, try_snapshot, write};
@@ -96,40 +94,4 @@ async fn a_viewer_only_looks_and_a_tenant_reaches_only_its_own() {
         assert_eq!([parent.disk, parent.snapshot], ["", ""]);
     }
     assert_eq!(acme.disk_family("a").await.unwrap().len(), 2);
-}
-
-#[tokio::test(start_paused = true)]
-async fn below_level_5_every_request_asks_for_the_upgrade() {
-    let mut cluster = Cluster::empty();
-    cluster.versions = VersionRange {
-        newest: 3,
-        ..VersionRange::SPOKEN
-    };
-    let mut old = Vec::new();
-    for number in 1..=3 {
-        old.push(cluster.add(number).await);
-    }
-    cluster.versions = VersionRange::SPOKEN;
-    let mut machines = Vec::new();
-    for (number, machine) in (1..).zip(old) {
-        machines.push(cluster.restart(number, machine).await);
-        let admin = machines[0].admin();
-        let refused = admin.list_snapshots("a", false).await;
-        assert_eq!(code(refused), ErrorCode::NeedsUpgrade);
-    }
-    let admin = machines[0].admin();
-    admin.finalise(LEVEL_MANAGEMENT, false).await.unwrap();
-    let disk = create(&admin, "a").await;
-    let refused = try_snapshot(&admin, "a", "s").await.unwrap_err();
-    assert!(
-        refused.message.contains("needs feature level 5"),
-        "{refused}"
-    );
-    let refused = admin.write_disk(&disk, 0, blocks(&[1])).await;
-    assert_eq!(code(refused), ErrorCode::NeedsUpgrade);
-
-    admin.finalise(LEVEL_SNAPSHOTS, false).await.unwrap();
-    write(&admin, &disk, 0, &[1]).await;
-    let taken = snapshot(&admin, "a", "s").await;
-    assert_eq!(read(&admin, &taken, 0, 1).await, [1]);
 }

@@ -1,8 +1,6 @@
 //! The data services as operators meet them: classes, clones and savings.
 
 use hedgerow_admin::{AdminClient, AdminError, DiskDetails, ErrorCode, Savings};
-use hedgerow_net::VersionRange;
-use hedgerow_protocol::LEVEL_SERVICES;
 use serde_json::{Value, json};
 
 use super::{BLOCK, Host, clone, code, form, snapshot, volumes, write};
@@ -33,41 +31,10 @@ fn warns(details: &DiskDetails, text: &str) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silver_gains_its_services_with_the_upgrade_and_older_disks_stay_as_they_are() {
-    let mut cluster = Cluster::empty();
-    cluster.versions = VersionRange {
-        oldest: 1,
-        newest: 3,
-    };
-    let [n1, n2, n3] = [
-        cluster.add(1).await,
-        cluster.add(2).await,
-        cluster.add(3).await,
-    ];
-    cluster.env.sleep(A_WHILE).await;
-    cluster.versions = VersionRange::SPOKEN;
-    let n1 = cluster.restart(1, n1).await;
-    let _others = [cluster.restart(2, n2).await, cluster.restart(3, n3).await];
-    cluster.env.sleep(A_WHILE).await;
+async fn a_new_class_gives_a_disk_its_cache_but_no_deduplication() {
+    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
     let (admin, silver) = (n1.admin(), || json!({"class": "silver"}));
-    admin.finalise(LEVEL_SERVICES - 1, false).await.unwrap();
-
-    let old = create(&admin, "old", silver()).await.unwrap();
-    assert_eq!(services(&old), (false, false));
-    assert!(warns(&old, "cluster upgrade"), "{old:?}");
-    let class = json!({"name": "own", "encryption": "aes-256-gcm"});
-    let refused = [
-        code(create(&admin, "a", json!({"deduplication": true})).await),
-        code(create(&admin, "a", json!({"encryption": "aes-256-gcm"})).await),
-        code(create(&admin, "a", json!({"residence": "auto"})).await),
-        code(change(&admin, "old", json!({"client_cache": true})).await),
-        code(admin.create_class(form(class), None).await),
-        code(create(&admin, "a", json!({"erasure": "2+1"})).await),
-        code(change(&admin, "old", json!({"erasure": "2+1"})).await),
-    ];
-    assert_eq!(refused, [ErrorCode::NeedsUpgrade; 7]);
-
-    admin.finalise(LEVEL_SERVICES, false).await.unwrap();
+    create(&admin, "old", json!({})).await.unwrap();
     let new = create(&admin, "new", silver()).await.unwrap();
     assert_eq!(services(&new), (true, true));
     let old = admin.show_disk("old").await.unwrap();

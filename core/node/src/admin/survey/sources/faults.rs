@@ -13,8 +13,8 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_pages::ReadGraph;
 use hedgerow_protocol::{
-    CodedUsage, DiskEntry, DiskRecord, DiskReplication, DiskState, FaultySource, LEVEL_GUARDS,
-    ReplicationReport, Shortfall,
+    CodedUsage, DiskEntry, DiskRecord, DiskReplication, DiskState, FaultySource, ReplicationReport,
+    Shortfall,
 };
 
 /// Sources that a disk's report names. Its figures include the others.
@@ -52,8 +52,6 @@ pub(super) struct Sources<'a> {
     entries: BTreeMap<VirtualDiskId, &'a DiskEntry>,
     written: BTreeMap<VirtualDiskId, Written>,
     domains: BTreeMap<u64, Lent>,
-    /// Whether every shard's leader reports references, and containers with pins apart.
-    is_exact: bool,
     /// The disks that have pins on data without a live copy. If they are not known, every disk that
     /// refers to a domain lacks such data.
     pub(super) borrowers: Option<BTreeSet<VirtualDiskId>>,
@@ -88,17 +86,12 @@ impl<'a> Sources<'a> {
     pub(super) fn new(
         report: &'a ReplicationReport,
         entries: impl IntoIterator<Item = &'a DiskEntry> + Clone,
-        feature_level: u16,
     ) -> Self {
-        let is_exact = feature_level >= LEVEL_GUARDS;
         let (mut written, mut domains) = (BTreeMap::new(), BTreeMap::<u64, Lent>::new());
         for copies in &report.disks {
             let (all, shared) = (shortfall(copies), copies.shared());
-            let lent = match is_exact {
-                // The shards do not say which of the copies in flight have pins.
-                true => shared.lent.combine(all, u64::min),
-                false => all,
-            };
+            // The shards do not say which of the copies in flight have pins.
+            let lent = shared.lent.combine(all, u64::min);
             if let Some(domain) = copies.lent_to() {
                 let domain = domains.entry(domain).or_default();
                 domain.sum = domain.sum.combine(lent, u64::saturating_add);
@@ -121,7 +114,6 @@ impl<'a> Sources<'a> {
             graph: ReadGraph::new(entries),
             written,
             domains,
-            is_exact,
             borrowers: None,
         }
     }
@@ -202,7 +194,7 @@ impl<'a> Sources<'a> {
                 sum = sum.combine(written.all, u64::saturating_add);
                 faulty.extend((written.all.is_fault()).then_some((member, true, written.all)));
             }
-            let refers = written.has_references || !self.is_exact;
+            let refers = written.has_references;
             referred_to.extend(domain.filter(|_| refers).map(|domain| domain.0));
             chain.insert(member, written.lent);
         }

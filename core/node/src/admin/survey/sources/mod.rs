@@ -51,7 +51,7 @@ impl Surveyor {
         }
         let borrowers = self.borrowers(view, report).await;
         let known = entries.iter().chain(&others);
-        let mut sources = Sources::new(report, known.clone(), view.state.feature_level);
+        let mut sources = Sources::new(report, known.clone());
         sources.borrowers = borrowers;
         let health = |entry: &DiskEntry| DataHealth {
             copies: sources.copies_and_conversions(entry.record.disk),
@@ -68,7 +68,6 @@ impl Surveyor {
     pub(in crate::admin) async fn copies_to_settle(
         &self,
         entry: &DiskEntry,
-        view: &ClusterView,
         report: &ReplicationReport,
     ) -> Result<DiskReplication, AdminError> {
         let mut others = Vec::new();
@@ -78,7 +77,7 @@ impl Surveyor {
             others = self.sources_of(std::slice::from_ref(entry), report).await?;
         }
         let known = std::iter::once(entry).chain(&others);
-        let sources = Sources::new(report, known, view.state.feature_level);
+        let sources = Sources::new(report, known);
         let mut copies = sources.copies_and_conversions(entry.record.disk);
         copies.misplaced_bytes += sources.misplaced_elsewhere(entry.record.disk);
         Ok(copies)
@@ -96,7 +95,7 @@ impl Surveyor {
         }
         let entries = self.entries_with_data().await?;
         let borrowers = self.borrowers(view, report).await;
-        let mut sources = Sources::new(report, &entries, view.state.feature_level);
+        let mut sources = Sources::new(report, &entries);
         sources.borrowers = borrowers;
         let listed = entries.iter().map(|entry| entry.record.disk);
         let disks: BTreeSet<_> = (listed.chain(report.disks.iter().map(|one| one.disk))).collect();

@@ -1,7 +1,7 @@
 //! Whose faults count for which reader, and how they are named.
 
 use hedgerow_env::{FamilyId, Generation, TenantId};
-use hedgerow_protocol::{DiskState, LEVEL_GUARDS, Policy, SharedCopies};
+use hedgerow_protocol::{DiskState, Policy, SharedCopies};
 
 use super::*;
 
@@ -82,7 +82,7 @@ fn a_clone_has_the_faults_of_its_whole_chain_and_of_no_sibling() {
         ..lacking(1, 108)
     };
     let report = report(vec![oldest, lacking(2, 20), lacking(4, 4000)]);
-    let sources = Sources::new(&report, &entries, LEVEL_GUARDS);
+    let sources = Sources::new(&report, &entries);
     let label = "d1 (deleted, kept for its clones)";
     assert_eq!(seen(&sources, 3), (120, format!("{label}; d2")));
     assert_eq!(seen(&sources, 1), (108, String::new()));
@@ -105,15 +105,12 @@ fn shared_data_counts_once_for_each_disk_that_refers_to_its_domain() {
         sharing(lacking(2, 20), 20, true),
         sharing(lacking(9, 3), 3, false),
     ]);
-    let sources = Sources::new(&report, &entries, LEVEL_GUARDS);
+    let sources = Sources::new(&report, &entries);
     assert_eq!(seen(&sources, 1), (1100, String::new()));
     assert_eq!(seen(&sources, 2), (123, "d1; 9 (deleted, shared)".into()));
     assert_eq!(seen(&sources, 3), (0, String::new()));
     let all = "d1; d2; 9 (deleted, shared)";
     assert_eq!(seen(&sources, 4), (123, all.into()));
-
-    let upgrading = Sources::new(&report, &entries, LEVEL_GUARDS - 1);
-    assert_eq!(seen(&upgrading, 3), (1123, all.into()));
 }
 
 #[test]
@@ -121,7 +118,7 @@ fn a_tenant_does_not_learn_the_name_of_another_tenants_disk() {
     let mut entries = [disk(1, 0, 0), disk(2, 1, 0)];
     entries[0].record.tenant = TenantId(2);
     let report = report(vec![lacking(1, 1)]);
-    let sources = Sources::new(&report, &entries, LEVEL_GUARDS);
+    let sources = Sources::new(&report, &entries);
     assert_eq!(seen(&sources, 2).1, "a disk of another owner");
     let copies = sources.copies_of(VirtualDiskId(2), Audience::Operator);
     assert_eq!(copies.faulty_sources()[0].label, "d1");
