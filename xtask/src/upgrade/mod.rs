@@ -1,4 +1,4 @@
-//! `cargo xtask upgrade`: a rolling upgrade from an earlier release to this build, under load.
+//! `cargo xtask upgrade`: a rolling upgrade from 1.0.0 under load, or the migration of a preview.
 //!
 //! Run it whenever a stored format or a message changes. It also writes the fixtures of the
 //! end-to-end test `old-store`, which is the part of this that CI runs.
@@ -6,11 +6,13 @@
 pub(crate) mod cli;
 mod clients;
 pub(crate) mod dev_cluster;
+mod disks;
 mod extents;
 pub(crate) mod fixture;
 pub(crate) mod identity;
 pub(crate) mod metadata_backup;
 pub(crate) mod model;
+mod offline;
 pub(crate) mod release;
 mod rolling;
 pub(crate) mod script;
@@ -66,6 +68,8 @@ fn run(options: &Options, release: &'static Release) -> anyhow::Result<()> {
     let began = Instant::now();
     let result = if options.write_fixture {
         fixture::write(release, &old, &folder)
+    } else if release.level < release::OLDEST_SERVING_LEVEL {
+        offline::run(&old, &folder)
     } else {
         // Without `--from`, `--old` may be a build of any commit.
         let is_release = options.from.is_some() || options.old.is_none();

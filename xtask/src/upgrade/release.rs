@@ -12,6 +12,9 @@ use crate::e2e::empty_folder;
 use crate::repository;
 use crate::run::{collected, expected, shown};
 
+/// The feature level of 1.0.0. This build migrates a cluster below it at its start.
+pub(crate) const OLDEST_SERVING_LEVEL: u64 = 24;
+
 /// Oldest first.
 pub(crate) const RELEASES: &[Release] = &[
     Release {

@@ -1,8 +1,9 @@
-//! The rolling upgrade: three nodes of an earlier release become this build one at a time.
+//! The rolling upgrade: three nodes of 1.0.0, or of a later build, become this build one at a time.
 //!
 //! Each node's portal serves one disk under [`Load`], so every restart cuts a client's connection.
-//! Behind the load's region each disk holds data that only the release ever wrote. From release
-//! 1.0.0 on, hosts also have [`Shares`] mounted.
+//! Behind the load's region each disk holds data that only the release ever wrote. If the old
+//! build is a known release, hosts also have [`Shares`] mounted. One node is rolled back before the
+//! level is raised.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,22 +11,15 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::cli::Cli;
+use super::disks::{DISK_BYTES, DISKS, FilledDisk};
 use super::identity;
-use super::shares::{self, Shares};
+use super::shares::Shares;
 use crate::cluster::Gateway::{Iscsi, Nfs};
 use crate::cluster::{Cluster, Node, program};
-use crate::e2e::image::noise;
 use crate::e2e::load::{Load, REGION_BYTES};
 use crate::e2e::{qemu, step};
 use crate::run::Finished;
 
-/// Each node's disk, with its options.
-const DISKS: [(&str, &[&str]); 3] = [
-    ("plain", &[]),
-    ("compressed", &["--compression"]),
-    ("racks", &["--placement", "rack-aware"]),
-];
-const DISK_BYTES: usize = 2 * REGION_BYTES;
 /// Operations that every client completes with each mix of builds.
 const OPERATIONS_PER_STAGE: u64 = 20;
 /// The exit code of a node that stopped itself.
@@ -38,10 +32,7 @@ enum Build {
 }
 
 struct Disk {
-    url: String,
-    identity: Vec<String>,
-    /// What it must contain, but for the load's region.
-    image: PathBuf,
+    filled: FilledDisk,
     load: Load,
 }
 
@@ -59,7 +50,7 @@ struct Upgrade {
 pub(super) fn run(old: &Path, old_level: Option<u64>, folder: &Path) -> anyhow::Result<String> {
     eprintln!("-- upgrading from {} under load", old.display());
     let mut upgrade = step("start three old nodes, write data, start the load", || {
-        Upgrade::start(old, old_level >= Some(shares::LEVEL), folder)
+        Upgrade::start(old, old_level.is_some(), folder)
     })?;
     step("new CLI, old nodes", || upgrade.administer(Build::New, 0))?;
     upgrade.roll(0, Build::New)?;
@@ -149,35 +140,16 @@ impl Upgrade {
         };
         for index in 0..DISKS.len() {
             let portal = upgrade.cluster.nodes[index].endpoint(Iscsi);
-            let disk = upgrade.create_disk(index, &portal, folder)?;
-            upgrade.disks.push(disk);
+            let filled =
+                FilledDisk::create(upgrade.cli(Build::Old, index), index, &portal, folder)?;
+            let load = Load::start(&filled.url, index as u64 + 1)?;
+            upgrade.disks.push(Disk { filled, load });
         }
         if has_shares {
             upgrade.shares = Shares::mount(&upgrade.cluster)?;
         }
         upgrade.check()?;
         Ok(upgrade)
-    }
-
-    /// Creates a node's disk, fills it and starts its load.
-    fn create_disk(&self, index: usize, portal: &str, folder: &Path) -> anyhow::Result<Disk> {
-        let ((name, options), seed) = (DISKS[index], index as u64 + 1);
-        let cli = self.cli(Build::Old, index);
-        cli.ask(&[&["disk", "create", name, &DISK_BYTES.to_string()], options].concat())?;
-        let url = cli.url(name, portal)?;
-        // Half of it compresses, half does not.
-        let mut contents = vec![0; REGION_BYTES];
-        contents.extend(noise(seed, REGION_BYTES / 2));
-        contents.extend(noise(seed, 1021).iter().cycle().take(REGION_BYTES / 2));
-        let image = folder.join(format!("{name}.image"));
-        std::fs::write(&image, contents)?;
-        qemu::copy(&image, &url)?;
-        Ok(Disk {
-            identity: identity::read(&url)?,
-            load: Load::start(&url, seed)?,
-            url,
-            image,
-        })
     }
 
     fn program(&self, build: Build) -> &Path {
@@ -231,7 +203,7 @@ impl Upgrade {
     fn check(&mut self) -> anyhow::Result<()> {
         for disk in &mut self.disks {
             disk.load.advance(OPERATIONS_PER_STAGE)?;
-            identity::check(&disk.url, &disk.identity)?;
+            identity::check(&disk.filled.url, &disk.filled.identity)?;
         }
         self.shares.use_all(&self.cluster)?;
         self.cluster.nodes.iter().try_for_each(Node::must_run)
@@ -309,10 +281,11 @@ impl Upgrade {
             let outcome = disk.load.finish()?;
             operations += outcome.operations;
             longest = longest.max(outcome.longest);
-            let mut contents = std::fs::read(&disk.image)?;
+            let mut contents = std::fs::read(&disk.filled.image)?;
             contents[..REGION_BYTES].copy_from_slice(&outcome.contents);
-            std::fs::write(&disk.image, contents)?;
-            qemu::compare(&disk.image, &disk.url, DISK_BYTES as u64).context(disk.url.clone())?;
+            std::fs::write(&disk.filled.image, contents)?;
+            qemu::compare(&disk.filled.image, &disk.filled.url, DISK_BYTES as u64)
+                .context(disk.filled.url.clone())?;
         }
         let longest = longest.as_secs_f64();
         Ok(format!(

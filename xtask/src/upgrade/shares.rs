@@ -11,9 +11,6 @@ use crate::cluster::{CONVERGE_TIMEOUT, Cluster, wait_until};
 use crate::nfs::{Call, Client, Handle};
 use crate::run::{expected, limited};
 
-/// The feature level of the first release whose shares are tested.
-pub(super) const LEVEL: u64 = 24;
-
 /// Each share, with its options.
 const SHARES: [(&str, &str); 3] = [
     ("share-exported", " --export 127.0.0.1,no-root-squash"),
