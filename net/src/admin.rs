@@ -51,8 +51,7 @@ pub async fn ask(rpc: &Rpc, address: &str, request: &AdminRequest) -> Result<Adm
     send(rpc, address, request, request.since_version()).await
 }
 
-/// Asks one node, which refuses with error codes. A node that is too old for them or for `request` is
-/// not asked.
+/// As [`ask`], and the node refuses with error codes.
 ///
 /// # Errors
 /// See [`AskError`].
@@ -62,8 +61,7 @@ pub async fn ask_with_codes(
     request: &AdminRequest,
 ) -> Result<AdminReply, AskError> {
     let wrapped = request.with_error_codes();
-    let version = request.since_version().max(wrapped.since_version());
-    send(rpc, address, &wrapped, version).await
+    send(rpc, address, &wrapped, request.since_version()).await
 }
 
 #[inline(never)]

@@ -164,16 +164,10 @@ impl AdminClient {
             created: WallTime(0),
             extensions: Extensions::default(),
         };
-        match self
-            .call_backup(BackupRequest::CheckTarget(Box::new(target)))
-            .await
-        {
-            Ok(BackupReply::Warnings(warnings)) => Ok(warnings),
-            Ok(other) => Err(unexpected(other)),
-            Err(error) if error.code == crate::ErrorCode::NeedsUpgrade => Ok(vec![
-                "the target is not checked, since the cluster runs an earlier release".into(),
-            ]),
-            Err(error) => Err(error),
+        let request = BackupRequest::CheckTarget(Box::new(target));
+        match self.call_backup(request).await? {
+            BackupReply::Warnings(warnings) => Ok(warnings),
+            other => Err(unexpected(other)),
         }
     }
 

@@ -1,7 +1,6 @@
 //! [`AdminClient`]: sends a request to one node after another until one has an answer.
 //!
-//! Invariant: a request goes only over a connection whose protocol version knows it; an older node
-//! gets the request's fallback, or nothing.
+//! Invariant: a request goes only over a connection whose protocol version knows it.
 //! Does not: decide what a response means (`failover` does), or build requests.
 
 use std::sync::Arc;
@@ -95,33 +94,13 @@ impl AdminClient {
     }
 
     /// Sends `request`. Nodes that do not know it are skipped.
-    pub(crate) async fn call(&self, request: AdminRequest) -> Result<AdminReply, AdminError> {
-        let fallback = (request.since_version() == 1).then(|| request.clone());
-        self.call_or(request, fallback).await
-    }
-
-    /// Sends `request`. A node that is too old for it or for error codes gets the first of
-    /// `fallbacks` that it knows.
-    pub(crate) async fn call_or(
+    ///
+    /// Boxed, so that the crates that await a call do not compile it again.
+    #[inline(never)]
+    pub(crate) fn call(
         &self,
         request: AdminRequest,
-        fallbacks: impl IntoIterator<Item = AdminRequest>,
-    ) -> Result<AdminReply, AdminError> {
-        self.call_boxed(request, fallbacks.into_iter().collect())
-            .await
-    }
-
-    /// Boxed and not generic, so that the crates that await a call do not compile it again.
-    #[inline(never)]
-    fn call_boxed(
-        &self,
-        mut request: AdminRequest,
-        mut fallbacks: Vec<AdminRequest>,
     ) -> BoxFuture<'_, Result<AdminReply, AdminError>> {
-        if self.expected.is_given() && request.takes_expectation() {
-            let conditional = request.expecting(&self.expected);
-            fallbacks.insert(0, std::mem::replace(&mut request, conditional));
-        }
         Box::pin(async move {
             let mut failover = Failover::new(&request);
             let first = self.current.load(Ordering::Relaxed);
@@ -129,7 +108,7 @@ impl AdminClient {
                 self.current.store(index, Ordering::Relaxed);
                 let address = &self.addresses[index];
                 loop {
-                    let response = self.ask(address, &request, &fallbacks).await;
+                    let response = self.ask(address, &request).await;
                     match failover.step(response) {
                         Step::Again => {}
                         Step::Next => break,
@@ -141,36 +120,24 @@ impl AdminClient {
         })
     }
 
-    async fn ask(
-        &self,
-        address: &str,
-        request: &AdminRequest,
-        fallbacks: &[AdminRequest],
-    ) -> Response {
-        let rpc = match &self.transport {
-            Transport::Rpc(rpc) => rpc,
-            Transport::Local(node, principal) => {
-                let reply = node.admin(principal.clone(), request.with_error_codes());
-                return Response::of(Ok(reply.await));
-            }
-        };
-        let mut response = Response::of(admin::ask_with_codes(rpc, address, request).await);
-        for fallback in fallbacks {
-            if let Response::TooOld(_) = response {
-                // A node that knows these requests also knows error codes.
-                response = Response::of(match fallback {
-                    AdminRequest::Snapshots(_)
-                    | AdminRequest::CreateDiskWithOptions { .. }
-                    | AdminRequest::CreateDiskInDataCentres { .. } => {
-                        admin::ask_with_codes(rpc, address, fallback).await
-                    }
-                    _ if fallback.takes_expectation() => {
-                        admin::ask_with_codes(rpc, address, fallback).await
-                    }
-                    _ => admin::ask(rpc, address, fallback).await,
-                });
+    async fn ask(&self, address: &str, request: &AdminRequest) -> Response {
+        if self.expected.is_given() && request.takes_expectation() {
+            match self.send(address, &request.expecting(&self.expected)).await {
+                // A node of 1.0.0 gets the request without its expectation.
+                Response::TooOld(_) => {}
+                response => return response,
             }
         }
-        response
+        self.send(address, request).await
+    }
+
+    async fn send(&self, address: &str, request: &AdminRequest) -> Response {
+        Response::of(match &self.transport {
+            Transport::Rpc(rpc) => admin::ask_with_codes(rpc, address, request).await,
+            Transport::Local(node, principal) => {
+                let reply = node.admin(principal.clone(), request.with_error_codes());
+                Ok(reply.await)
+            }
+        })
     }
 }

@@ -34,16 +34,14 @@ pub(crate) fn skewed(report: &ClusterReport) -> Vec<Alert> {
 }
 
 impl AdminClient {
-    /// A time that the cluster has reached, to set against this machine's clock. `None` if its
-    /// nodes run an older release.
+    /// A time that the cluster has reached, to set against this machine's clock. `None` if no
+    /// node has reported its clock.
     ///
     /// # Errors
     /// As [`AdminClient::status`].
     pub async fn read_clock(&self) -> Result<Option<ClockReading>, AdminError> {
-        let fallbacks = [AdminRequest::StatusInFull];
-        let pools = match self.call_or(AdminRequest::ReportCluster, fallbacks).await? {
+        let pools = match self.call(AdminRequest::ReportCluster).await? {
             AdminReply::ClusterReport(report) => report.pools,
-            AdminReply::StatusInFull(_) => Vec::new(),
             other => return Err(AdminError::unexpected(&other)),
         };
         let reports = pools.iter();

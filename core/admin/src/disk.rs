@@ -3,23 +3,18 @@
 //! Invariant: a change names the disk by its id, never by its name. A retry therefore cannot hit
 //! another disk that has taken the name meanwhile.
 
-use std::time::Duration;
-
 use hedgerow_env::{Generation, VirtualDiskId};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskEdit, DiskReport, DiskState, DiskView, Policy, PolicyChange,
-    SetPolicy, TenancyReply, TenancyRequest,
+    SetPolicy, TenancyRequest,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::{
     AccessNotice, AdminClient, AdminError, BucketTotals, DiskAccess, DiskKind, DiskParent,
-    ErrorCode, FlatteningState, Qos, ShareDetails, SnapshotSchedule, node_id,
+    FlatteningState, Qos, ShareDetails, SnapshotSchedule,
 };
-
-/// A node before protocol version 4 exports a new disk at its next refresh, once a second.
-const OLD_NODE_EXPORT_DELAY: Duration = Duration::from_millis(1200);
 
 /// A disk to be created.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -289,94 +284,24 @@ impl DiskDetails {
         self.revision
     }
 
-    /// From a node before protocol version 4. Its cluster is at feature level 1, where disks have
-    /// no options.
-    fn of_old_node(view: DiskView) -> Self {
-        let attachments = view.record.attachments.iter();
-        let attached_to = attachments.map(|held| node_id(held.session.node)).collect();
-        let warning = "usage and clients are unknown: the node that answered runs an older version";
-        Self {
-            etag: crate::etag::disk(&view.record, 0),
-            disk: view.into(),
-            kind: DiskKind::Block,
-            bucket: None,
-            share: None,
-            protected: false,
-            protected_by_tenant: false,
-            undo_snapshot: None,
-            codec: hedgerow_protocol::Codec::Snappy,
-            erasure: None,
-            erasure_after_seconds: None,
-            coding: None,
-            csv: false,
-            rdm: false,
-            space_threshold_percent: None,
-            data_centres: Vec::new(),
-            tenant: None,
-            class: None,
-            access: DiskAccess::default(),
-            closed: false,
-            access_notice: None,
-            chap_node: None,
-            qos: Qos::default(),
-            snapshots: 0,
-            schedule: None,
-            next_snapshot_at: None,
-            parent: None,
-            flattening: FlatteningState::None,
-            reverting: false,
-            read_only: false,
-            mirror: None,
-            used_bytes: None,
-            stored_bytes: None,
-            tiers: None,
-            health: None,
-            condition: None,
-            replication: None,
-            faulty_sources: Vec::new(),
-            attached_to,
-            attachment_mode: None,
-            attachment_wanted: false,
-            clients: None,
-            refused_clients: Vec::new(),
-            warnings: vec![warning.into()],
-            revision: 0,
-        }
-    }
-
     fn of(reply: AdminReply) -> Result<Self, AdminError> {
         match reply {
             AdminReply::DiskReport(report) => Ok((*report).into()),
-            AdminReply::Disk(view) => Ok(Self::of_old_node(view)),
             other => Err(AdminError::unexpected(&other)),
         }
     }
-}
-
-/// Whether a node has refused a new disk, and changed nothing, because the cluster has too few nodes.
-fn lacks_nodes(error: &AdminError) -> bool {
-    error.code == ErrorCode::Invalid && error.message.contains("(role hblock), the cluster has")
-}
-
-/// An old node sends no codes, but it refuses a look-up by name for one reason only.
-fn not_found(mut error: AdminError) -> AdminError {
-    if error.code == ErrorCode::Refused {
-        error.code = ErrorCode::NotFound;
-    }
-    error
 }
 
 impl AdminClient {
     /// Creates a disk, and returns once clients can log in to it.
     ///
     /// # Errors
-    /// [`ErrorCode::Exists`], [`ErrorCode::Invalid`], [`ErrorCode::NeedsUpgrade`], or no answer.
+    /// `Exists`, `Invalid`, `NeedsUpgrade`, or no answer.
     pub async fn create_disk(&self, disk: NewDisk) -> Result<DiskDetails, AdminError> {
         self.create_disk_in(disk, Vec::new()).await
     }
 
-    /// Sends the one request that creates a disk or a share. A node that is too old for it gets an
-    /// older request with the same nonce, if one says the same.
+    /// Sends the one request that creates a disk or a share.
     pub(crate) async fn create(
         &self,
         nonce: u64,
@@ -384,39 +309,13 @@ impl AdminClient {
         size_bytes: u64,
         edit: DiskEdit,
     ) -> Result<DiskDetails, AdminError> {
-        let fallbacks = edit.older_creations(nonce, &name, size_bytes);
-        let awaits_nodes = edit.awaits_nodes() && !fallbacks.is_empty();
-        let request = AdminRequest::Tenancy(TenancyRequest::CreateDisk {
+        let request = TenancyRequest::CreateDisk {
             nonce,
             name,
             size_bytes,
             edit: Box::new(edit),
-        });
-        let reply = match self.call_or(request, fallbacks.clone()).await {
-            // A node of an earlier release says "try again" only to the older requests.
-            Err(error) if awaits_nodes && lacks_nodes(&error) => {
-                self.call(fallbacks[0].clone()).await?
-            }
-            reply => reply?,
         };
-        let reply = match reply {
-            AdminReply::Tenancy(reply) => match *reply {
-                TenancyReply::Disk(report) => AdminReply::DiskReport(report),
-                other => AdminReply::Tenancy(Box::new(other)),
-            },
-            older => older,
-        };
-        let is_old_node = matches!(reply, AdminReply::Disk(_));
-        let mut created = DiskDetails::of(reply)?;
-        if is_old_node {
-            self.env.sleep(OLD_NODE_EXPORT_DELAY).await;
-            // The disk exists whatever becomes of this look-up.
-            let found = self.find_disk(&created.disk.name).await.ok();
-            if let Some(found) = found.filter(|found| found.id == created.disk.id) {
-                created.disk.urls = found.urls;
-            }
-        }
-        Ok(created)
+        self.one_disk(request).await
     }
 
     /// As [`AdminClient::create_disk`], for a disk whose copies stay within `data_centres`: any
@@ -453,12 +352,8 @@ impl AdminClient {
     /// # Errors
     /// No answer.
     pub async fn show_disks(&self) -> Result<Vec<DiskDetails>, AdminError> {
-        let fallback = Some(AdminRequest::ListDisks);
-        match self.call_or(AdminRequest::ReportDisks, fallback).await? {
+        match self.call(AdminRequest::ReportDisks).await? {
             AdminReply::DiskReports(reports) => Ok(reports.into_iter().map(Into::into).collect()),
-            AdminReply::Disks(views) => {
-                Ok(views.into_iter().map(DiskDetails::of_old_node).collect())
-            }
             other => Err(AdminError::unexpected(&other)),
         }
     }
@@ -466,11 +361,10 @@ impl AdminClient {
     /// The disk of this name, with its usage and its users.
     ///
     /// # Errors
-    /// [`ErrorCode::NotFound`], or no answer.
+    /// `NotFound`, or no answer.
     pub async fn show_disk(&self, name: &str) -> Result<DiskDetails, AdminError> {
         let request = AdminRequest::ReportDisk { name: name.into() };
-        let fallback = Some(AdminRequest::ShowDisk { name: name.into() });
-        let mut shown = DiskDetails::of(self.call_or(request, fallback).await.map_err(not_found)?)?;
+        let mut shown = DiskDetails::of(self.call(request).await?)?;
         Box::pin(self.note_missing_copy(name, shown.mirror.as_mut())).await;
         Ok(shown)
     }
@@ -478,10 +372,10 @@ impl AdminClient {
     /// The disk of this name. Cheaper than [`AdminClient::show_disk`]: no shard is asked.
     ///
     /// # Errors
-    /// [`ErrorCode::NotFound`], or no answer.
+    /// `NotFound`, or no answer.
     pub async fn find_disk(&self, name: &str) -> Result<Disk, AdminError> {
         let request = AdminRequest::ShowDisk { name: name.into() };
-        match self.call(request).await.map_err(not_found)? {
+        match self.call(request).await? {
             AdminReply::Disk(view) => Ok(view.into()),
             other => Err(AdminError::unexpected(&other)),
         }
@@ -491,8 +385,8 @@ impl AdminClient {
     /// that is cut off has been cleared, however long that takes.
     ///
     /// # Errors
-    /// [`ErrorCode::InUse`] or [`ErrorCode::Protected`] when shrinking, [`ErrorCode::Invalid`],
-    /// [`ErrorCode::Unavailable`] when the disk has changed, or no answer.
+    /// `InUse` or `Protected` when shrinking, `Invalid`,
+    /// `Unavailable` when the disk has changed, or no answer.
     pub async fn resize_disk(&self, disk: &Disk, size_bytes: u64) -> Result<Disk, AdminError> {
         let request = AdminRequest::ResizeSeenDisk {
             disk: VirtualDiskId(disk.id),
@@ -518,7 +412,7 @@ impl AdminClient {
     /// Turns a disk's protection against deletion and shrinking on or off.
     ///
     /// # Errors
-    /// [`ErrorCode::NotFound`], [`ErrorCode::NeedsUpgrade`], [`ErrorCode::Unavailable`] when its
+    /// `NotFound`, `NeedsUpgrade`, `Unavailable` when its
     /// options have changed since `seen` was read, or no answer.
     pub async fn protect_disk(
         &self,
@@ -538,7 +432,7 @@ impl AdminClient {
     /// the data moves in the background. Needs feature level 3.
     ///
     /// # Errors
-    /// [`ErrorCode::Invalid`] when the cluster cannot satisfy the policy, or as
+    /// `Invalid` when the cluster cannot satisfy the policy, or as
     /// [`AdminClient::protect_disk`].
     pub async fn set_policy(
         &self,
@@ -557,7 +451,7 @@ impl AdminClient {
     /// all of them.
     ///
     /// # Errors
-    /// [`ErrorCode::NotFound`], [`ErrorCode::NeedsUpgrade`], or no answer.
+    /// `NotFound`, `NeedsUpgrade`, or no answer.
     pub async fn admit_clients(
         &self,
         disk: &Disk,

@@ -312,28 +312,24 @@ impl AdminClient {
         /// A larger proof, of a disk of many petabytes, does not fit a request.
         const PROOF_BYTES_MAX: usize = 4 << 20;
         let backup = backup.to_owned();
-        let unproven = AdminRequest::Kms(match (rewrap, key.clone(), backup.clone()) {
-            (true, key, disk) => KmsRequest::WrapBackupKey {
-                earlier: Some(key),
-                disk,
-            },
-            (false, key, backup) => KmsRequest::OpenBackupKey { key, backup },
-        });
-        let request = match proof.fields.len() <= PROOF_BYTES_MAX {
-            true => AdminRequest::Kms(KmsRequest::OpenDiskBackupKey {
+        let request = if proof.fields.len() <= PROOF_BYTES_MAX {
+            KmsRequest::OpenDiskBackupKey {
                 key,
                 backup,
                 proof,
                 rewrap,
-            }),
-            false => unproven.clone(),
+            }
+        } else if rewrap {
+            KmsRequest::WrapBackupKey {
+                earlier: Some(key),
+                disk: backup,
+            }
+        } else {
+            KmsRequest::OpenBackupKey { key, backup }
         };
-        match self.call_or(request, [unproven]).await? {
-            AdminReply::Kms(reply) => match *reply {
-                KmsReply::BackupKey(key, wrapped) => Ok((key, wrapped)),
-                other => Err(unexpected(other)),
-            },
-            other => Err(AdminError::unexpected(&other)),
+        match self.call_kms(request).await? {
+            KmsReply::BackupKey(key, wrapped) => Ok((key, wrapped)),
+            other => Err(unexpected(other)),
         }
     }
 
@@ -346,16 +342,11 @@ impl AdminClient {
         backup: &str,
         key: WrappedBackupKey,
     ) -> Result<(), AdminError> {
-        let older = KmsRequest::OpenBackupKey {
-            key: key.clone(),
-            backup: backup.to_owned(),
-        };
         let request = KmsRequest::CheckBackupKey {
             key,
             backup: backup.to_owned(),
         };
-        let (request, older) = (AdminRequest::Kms(request), AdminRequest::Kms(older));
-        self.call_or(request, [older]).await.map(drop)
+        self.call(AdminRequest::Kms(request)).await.map(drop)
     }
 
     /// Unwraps the key of `backup`, which may be of another cluster. It needs the role admin.

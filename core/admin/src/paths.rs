@@ -163,8 +163,7 @@ impl AdminClient {
     /// `NotFound`, `Invalid` for a bucket or a share, `NeedsUpgrade`, or no answer.
     pub async fn disk_paths(&self, name: &str) -> Result<DiskPaths, AdminError> {
         let request = AdminRequest::Paths(PathRequest::RankedPorts(name.into()));
-        let fallback = Some(AdminRequest::Paths(PathRequest::Ports(name.into())));
-        let reply = self.call_or(request, fallback).await?;
+        let reply = self.call(request).await?;
         let AdminReply::Paths(answer) = &reply else {
             return Err(AdminError::unexpected(&reply));
         };
@@ -172,11 +171,10 @@ impl AdminClient {
             optimized,
             ..TargetPath::from(report)
         };
-        let paths = match &**answer {
-            PathReply::RankedPorts(ports) => ports.iter().cloned().map(ranked).collect(),
-            PathReply::Ports(ports) => ports.iter().cloned().map(TargetPath::from).collect(),
-            PathReply::Reservations(_) => return Err(AdminError::unexpected(&reply)),
+        let PathReply::RankedPorts(ports) = &**answer else {
+            return Err(AdminError::unexpected(&reply));
         };
+        let paths = ports.iter().cloned().map(ranked).collect();
         Ok(DiskPaths { paths })
     }
 

@@ -55,16 +55,14 @@ impl AdminClient {
     /// As [`AdminClient::status`].
     pub async fn status_with_savings(&self) -> Result<ClusterStatus, AdminError> {
         let mut status = self.status().await?;
-        // An older node gives the cheapest answer that it has, so that no other node is tried.
         let request = AdminRequest::ReportSavings { disk: None };
-        let reply = self.call_or(request, [AdminRequest::ShowSplit]).await;
+        let reply = self.call(request).await;
         if let Ok(AdminReply::Savings(report)) = reply {
             status.savings = Savings::of(&report);
         }
         let request = AdminRequest::Monitoring(MonitoringRequest::Trend.into());
         let mut trend = None;
-        if let Ok(AdminReply::Monitoring(reply)) =
-            self.call_or(request, [AdminRequest::ShowSplit]).await
+        if let Ok(AdminReply::Monitoring(reply)) = self.call(request).await
             && let MonitoringReply::Trend(found) = *reply
         {
             trend = found;
@@ -76,7 +74,7 @@ impl AdminClient {
     /// Measures the savings of the disk or bucket of this name.
     ///
     /// # Errors
-    /// `NotFound`, `NeedsUpgrade` from an older node, or no answer.
+    /// `NotFound`, or no answer.
     pub async fn disk_savings(&self, name: &str) -> Result<Savings, AdminError> {
         let disk = Some(name.to_owned());
         let reply = self.call(AdminRequest::ReportSavings { disk }).await?;

@@ -509,17 +509,8 @@ impl AdminClient {
     /// # Errors
     /// [`crate::ErrorCode::Unavailable`] when the root group has no majority, or no answer.
     pub async fn status(&self) -> Result<ClusterStatus, AdminError> {
-        let fallbacks = [AdminRequest::ReportCluster, AdminRequest::StatusInFull];
-        let status = match self.call_or(AdminRequest::ReportHealth, fallbacks).await? {
+        let status = match self.call(AdminRequest::ReportHealth).await? {
             AdminReply::HealthReport(report) => ClusterStatus::from(*report),
-            AdminReply::ClusterReport(report) => report.into(),
-            AdminReply::StatusInFull(status) => ClusterStatus::from(ClusterReport {
-                status,
-                pools: Vec::new(),
-                replication_factors: Vec::new(),
-                feature_level: 1,
-                extensions: Default::default(),
-            }),
             other => return Err(AdminError::unexpected(&other)),
         };
         let mut alerts = crate::alerts::firing(&status, self.env.cluster_time().estimate);

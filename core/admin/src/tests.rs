@@ -21,14 +21,14 @@ use hedgerow_net::{
 };
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskRecord, DiskReport, DiskState, DiskView, Extensions, LevelReport,
-    NodeLevel, NodeState, Policy, RefusalKind, SERVICE_ADMIN, decode, encode,
+    NodeLevel, NodeState, Policy, RefusalKind, SERVICE_ADMIN, TenancyReply, decode, encode,
 };
 use serde_json::{json, to_value};
 
 use crate::{AdminClient, Disk, DiskDetails, ErrorCode, FeatureLevels, NewDisk};
 
-/// The newest protocol version of the release without error codes.
-const OLD: u16 = 3;
+/// The protocol version of 1.0.0.
+const OLD: u16 = 27;
 const NEW: u16 = VersionRange::SPOKEN.newest;
 
 /// A node that gives these replies in turn, and records what it is asked.
@@ -46,13 +46,10 @@ impl Service for Scripted {
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
         let request: AdminRequest = decode(&request.head).unwrap();
         assert!(request.since_version() <= caller.version, "{request:?}");
-        self.asked.lock().unwrap().push(match request {
-            AdminRequest::WithErrorCodes { request } => decode(&request).unwrap(),
-            bare => {
-                assert_eq!(caller.version, OLD, "a new node is asked for codes");
-                bare
-            }
-        });
+        let AdminRequest::WithErrorCodes { request } = request else {
+            panic!("sent without asking for error codes: {request:?}");
+        };
+        self.asked.lock().unwrap().push(decode(&request).unwrap());
         let reply = self.replies.lock().unwrap().remove(0);
         Box::pin(async move { Ok(Message::new(encode(&reply), Bytes::new())) })
     }
@@ -78,7 +75,10 @@ async fn cluster(
             address: address.clone(),
         };
         let config = RpcConfig {
-            versions: VersionRange { oldest: 1, newest },
+            versions: VersionRange {
+                oldest: OLD,
+                newest,
+            },
             ..RpcConfig::default()
         };
         let rpc = Rpc::start(env.clone(), identity, config, &address).await;
@@ -112,81 +112,37 @@ fn view(urls: &[&str]) -> DiskView {
     DiskView { record, urls }
 }
 
-fn new_disk(protected: bool) -> NewDisk {
-    NewDisk {
+#[tokio::test(start_paused = true)]
+async fn a_create_that_fails_over_keeps_its_nonce() {
+    let lost = AdminReply::Unknown("leader lost".into());
+    let created = TenancyReply::Disk(Box::new(tenancy::report()));
+    let created = AdminReply::Tenancy(Box::new(created));
+    let (client, asked) = cluster(vec![(NEW, vec![lost]), (OLD, vec![created])]).await;
+    let disk = NewDisk {
         name: "db".into(),
         size_bytes: 1 << 30,
         policy: Policy::default(),
         description: String::new(),
-        protected,
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_create_that_fails_over_to_an_old_node_keeps_its_nonce_and_waits_for_the_url() {
-    let lost = AdminReply::Unknown("leader lost".into());
-    let old = vec![
-        AdminReply::Disk(view(&[])),
-        AdminReply::Disk(view(&["iscsi://a"])),
-    ];
-    let (client, asked) = cluster(vec![(NEW, vec![lost]), (OLD, old)]).await;
-    let created = client.create_disk(new_disk(false)).await.unwrap();
-    assert_eq!(created.disk.urls, ["iscsi://a"]);
-    assert_eq!((created.used_bytes, created.clients), (None, None));
-    assert!(created.warnings[0].contains("older version"));
-    // The look-up goes straight to the node that answered last.
-    let asked = asked.lock().unwrap();
-    let [
-        AdminRequest::Tenancy(hedgerow_protocol::TenancyRequest::CreateDisk {
-            nonce: first, ..
-        }),
-        AdminRequest::CreateDisk { nonce: second, .. },
-        AdminRequest::ShowDisk { .. },
-    ] = asked.as_slice()
-    else {
-        panic!("{asked:?}");
+        protected: false,
     };
-    assert_eq!(first, second);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_released_node_that_lacks_nodes_still_says_to_try_again() {
-    let message =
-        "replication factor 3 needs 3 nodes that keep data (role hblock), the cluster has 1";
-    let (kind, message) = (RefusalKind::INVALID, message.to_owned());
-    let again = AdminReply::TryAgain(message.clone());
-    let replies = vec![AdminReply::RefusedWithCode { kind, message }, again];
-    let (client, _) = cluster(vec![(26, replies)]).await;
-    let error = client.create_disk(new_disk(false)).await.unwrap_err();
-    assert_eq!(error.code, ErrorCode::Unavailable);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_old_node_never_creates_a_disk_without_its_protection() {
-    let (client, asked) = cluster(vec![(OLD, Vec::new())]).await;
-    let error = client.create_disk(new_disk(true)).await.unwrap_err();
-    assert_eq!(error.code, ErrorCode::NeedsUpgrade);
-    assert!(error.message.contains("cluster upgrade"), "{error}");
-    assert_eq!(*asked.lock().unwrap(), []);
+    client.create_disk(disk).await.unwrap();
+    let asked = asked.lock().unwrap();
+    assert_eq!(asked.len(), 2);
+    assert_eq!(asked[0], asked[1]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_code_comes_from_the_node_and_not_from_its_text() {
     let message = String::from("no such disk");
     let kind = RefusalKind::PROTECTED;
-    for (version, reply, code) in [
+    for (reply, code) in [
+        (AdminReply::Refused(message.clone()), ErrorCode::Refused),
         (
-            OLD,
-            AdminReply::Refused(message.clone()),
-            ErrorCode::Refused,
-        ),
-        (
-            NEW,
             AdminReply::RefusedWithCode { kind, message },
             ErrorCode::Protected,
         ),
     ] {
-        let (client, _) = cluster(vec![(version, vec![reply])]).await;
+        let (client, _) = cluster(vec![(NEW, vec![reply])]).await;
         let error = client.delete_disk(&view(&[]).into()).await.unwrap_err();
         assert_eq!((error.code, error.message.as_str()), (code, "no such disk"));
     }

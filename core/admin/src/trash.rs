@@ -226,17 +226,15 @@ impl AdminClient {
         if !force {
             self.refuse_held_snapshots(&name).await?;
         }
-        let by_id = AdminRequest::DeleteDiskById { disk };
         let reply = if self.is_bucket(seen).await? {
             let bucket = BucketRef { name, disk };
             let request = BucketRequest::Delete { bucket, force };
             self.call(AdminRequest::Buckets(request)).await?
         } else if force {
-            self.call(by_id).await?
+            self.call(AdminRequest::DeleteDiskById { disk }).await?
         } else {
             let request = TenancyRequest::DeleteUnattachedDisk { name, disk };
-            self.call_or(AdminRequest::Tenancy(request), [by_id])
-                .await?
+            self.call(AdminRequest::Tenancy(request)).await?
         };
         let disk = match reply {
             AdminReply::Disk(view) => Some(view.into()),

@@ -92,18 +92,12 @@ impl AdminClient {
         mirrors_in(&self.call(AdminRequest::Mirrors(request.into())).await?)
     }
 
-    /// Every mirror, by name. A cluster below feature level 20 has none.
+    /// Every mirror, by name.
     ///
     /// # Errors
     /// `Forbidden`, or no answer.
     pub async fn list_mirrors(&self) -> Result<Vec<Mirror>, AdminError> {
-        let request = AdminRequest::Mirrors(MirrorRequest::List(None).into());
-        // An older node gives the cheapest answer that it has, so that no other node is tried.
-        match self.call_or(request, [AdminRequest::ShowSplit]).await {
-            Ok(reply @ AdminReply::Mirrors(_)) => mirrors_in(&reply),
-            Err(error) if error.code != ErrorCode::NeedsUpgrade => Err(error),
-            Ok(_) | Err(_) => Ok(Vec::new()),
-        }
+        self.call_mirrors(MirrorRequest::List(None)).await
     }
 
     /// The mirror of this name.

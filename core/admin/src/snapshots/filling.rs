@@ -101,7 +101,7 @@ impl AdminClient {
     }
 
     /// As [`AdminClient::write_disk`], for a disk that is marked as incomplete. Even after a time-out
-    /// it has no effect once that mark has been removed, unless it has met an older node.
+    /// it has no effect once that mark has been removed.
     ///
     /// # Errors
     /// The same, and `Changed` if the disk takes no more fills.
@@ -111,15 +111,9 @@ impl AdminClient {
             name: name.clone(),
             disk,
             offset,
-            data: data.clone(),
-        });
-        let write = AdminRequest::Snapshots(SnapshotRequest::Write {
-            name: name.clone(),
-            disk,
-            offset,
             data,
         });
-        match self.call_or(fill, [write]).await? {
+        match self.call(fill).await? {
             AdminReply::Snapshots(reply) if *reply == SnapshotReply::Done => Ok(()),
             other => Err(AdminError::unexpected(&other)),
         }
@@ -146,13 +140,9 @@ impl AdminClient {
         };
         let ended = self.set_policy(seen, change).await?;
         let (name, disk) = (seen.disk.name.clone(), VirtualDiskId(seen.disk.id));
-        // An older node knows no fills, and nor does a cluster below feature level 5.
-        let nothing = AdminRequest::ShowDisk { name: name.clone() };
         let renew = AdminRequest::Snapshots(SnapshotRequest::RenewGrants { name, disk });
-        match self.call_or(renew, [nothing]).await {
-            Err(error) if error.code != ErrorCode::NeedsUpgrade => Err(error),
-            _ => Ok(Some(ended)),
-        }
+        self.call(renew).await?;
+        Ok(Some(ended))
     }
 
     /// Ends the disk's fills, and gives it the description and the protection that were asked for.

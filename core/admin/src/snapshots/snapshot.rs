@@ -393,15 +393,19 @@ impl AdminClient {
             generation,
             takes_undo,
         });
-        // An older node takes no snapshot, so it is asked only if none is wanted.
-        let older = (!takes_undo).then(|| {
-            AdminRequest::Snapshots(SnapshotRequest::Revert {
-                nonce,
-                snapshot: snapshot.reference(),
-                generation,
-            })
-        });
-        match self.call_or(request, older).await {
+        let reply = match self.call(request).await {
+            // A node of 1.0.0 takes no snapshot, so it is asked only if none is wanted.
+            Err(error) if error.code == ErrorCode::NeedsUpgrade && !takes_undo => {
+                let request = SnapshotRequest::Revert {
+                    nonce,
+                    snapshot: snapshot.reference(),
+                    generation,
+                };
+                self.call(AdminRequest::Snapshots(request)).await
+            }
+            reply => reply,
+        };
+        match reply {
             Ok(AdminReply::Snapshots(reply)) => one_disk(*reply),
             Ok(other) => Err(AdminError::unexpected(&other)),
             Err(error) if error.code == ErrorCode::NeedsUpgrade && takes_undo => {

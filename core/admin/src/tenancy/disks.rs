@@ -264,7 +264,7 @@ impl AdminClient {
     ) -> Result<DiskDetails, AdminError> {
         let mut edit = spec.to_edit()?;
         spec.disk_type.apply(&mut edit, awaits_restore)?;
-        if nonce.is_none() && edit.fits_older_creation() {
+        if nonce.is_none() && edit.is_plain() {
             edit.await_nodes();
         }
         let nonce = self.nonce_or_drawn(nonce);
@@ -334,7 +334,6 @@ impl AdminClient {
             extensions: Extensions::default(),
         };
         match change.protected {
-            // This alone works at feature level 2.
             Some(on) if policy == PolicyChange::default() => self.protect_disk(seen, on).await,
             protected => {
                 let policy = PolicyChange {
@@ -406,7 +405,10 @@ impl AdminClient {
         }
     }
 
-    async fn one_disk(&self, request: TenancyRequest) -> Result<DiskDetails, AdminError> {
+    pub(crate) async fn one_disk(
+        &self,
+        request: TenancyRequest,
+    ) -> Result<DiskDetails, AdminError> {
         match self.call_tenancy(request).await? {
             TenancyReply::Disk(report) => Ok((*report).into()),
             other => Err(unexpected(other)),

@@ -1,10 +1,7 @@
-//! The three requests from before protocol version 6 that create a disk, as one [`DiskEdit`].
-//!
-//! Invariant: an edit becomes an older request only if that request says all of it.
+//! The settings of a new disk as a [`DiskEdit`], and whether its creation waits for nodes.
 
 use crate::{
-    AccessRules, AdminRequest, DiskEdit, Edit, Encryption, Extensions, Policy, PolicyEdit, QosEdit,
-    ScsiEdit, ServicesEdit,
+    AccessRules, DiskEdit, Edit, Encryption, Policy, PolicyEdit, QosEdit, ScsiEdit, ServicesEdit,
 };
 
 /// The field of a new disk's [`DiskEdit`], without a value, that says how to answer if the cluster
@@ -12,7 +9,7 @@ use crate::{
 pub const TAG_AWAITS_NODES: u16 = 262;
 
 impl DiskEdit {
-    /// The settings of a new disk as the older requests give them.
+    /// The settings of a new disk that has no owner, class or rule.
     #[must_use]
     pub fn of_new_disk(
         policy: &Policy,
@@ -67,10 +64,9 @@ impl DiskEdit {
         self.extensions.set(TAG_AWAITS_NODES, Vec::new());
     }
 
-    /// Whether the older requests can say all that it asks of a new disk. Any field of a later
-    /// release rules that out, so no setting has to be listed here.
+    /// Whether it gives a new disk no owner, class, rule, limit or extension field.
     #[must_use]
-    pub fn fits_older_creation(&self) -> bool {
+    pub fn is_plain(&self) -> bool {
         // A form's `null` logins and limits ask for nothing.
         let mut rest = Self {
             chap: Edit::Keep,
@@ -81,48 +77,6 @@ impl DiskEdit {
         rest.extensions.remove(TAG_AWAITS_NODES);
         !rest.touches_tenancy() && self.applied_to(AccessRules::default()) == AccessRules::default()
     }
-
-    /// The older requests that create the same disk, newest first.
-    #[must_use]
-    pub fn older_creations(&self, nonce: u64, name: &str, size_bytes: u64) -> Vec<AdminRequest> {
-        if !self.fits_older_creation() {
-            return Vec::new();
-        }
-        let (name, policy) = (
-            name.to_owned(),
-            self.policy.applied_to(Policy::of_new_disk()),
-        );
-        let description = self.description.clone().unwrap_or_default();
-        let protected = self.protected.unwrap_or(false);
-        if let Some(data_centres) = self.data_centres.clone().filter(|names| !names.is_empty()) {
-            return vec![AdminRequest::CreateDiskInDataCentres {
-                nonce,
-                name,
-                size_bytes,
-                policy,
-                description,
-                protected,
-                data_centres,
-            }];
-        }
-        let mut requests = vec![AdminRequest::CreateDiskWithOptions {
-            nonce,
-            name: name.clone(),
-            size_bytes,
-            policy: policy.clone(),
-            description: description.clone(),
-            protected,
-            extensions: Extensions::default(),
-        }];
-        requests.extend((!protected).then_some(AdminRequest::CreateDisk {
-            nonce,
-            name,
-            size_bytes,
-            policy,
-            description,
-        }));
-        requests
-    }
 }
 
 #[cfg(test)]
@@ -130,16 +84,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_setting_that_no_older_request_has_rules_them_out_without_being_listed() {
+    fn an_unknown_field_makes_an_edit_not_plain() {
         let mut edit = DiskEdit::of_new_disk(&Policy::default(), "mail".into(), false, Vec::new());
         edit.await_nodes();
-        let Some(AdminRequest::CreateDisk { policy, .. }) =
-            edit.older_creations(1, "db", 512).pop()
-        else {
-            panic!("{edit:?}");
-        };
-        assert_eq!(policy, Policy::default());
+        assert!(edit.is_plain());
         edit.extensions.set(0x7fff, vec![1]);
-        assert_eq!(edit.older_creations(1, "db", 512), []);
+        assert!(!edit.is_plain());
     }
 }
