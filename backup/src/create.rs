@@ -162,7 +162,6 @@ impl Repository {
     ) -> BoxFuture<'a, Result<CreatedBackup>> {
         Box::pin(async move {
             progress.doing("preparing the backup");
-            client.check_snapshot_level().await?;
             let details = client.show_disk(&new.disk).await?;
             let (revision, settings) = (details.revision(), settings_of(client, &details).await);
             let access = Some(SourceAccess::for_backup(client, &details).await?);

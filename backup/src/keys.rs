@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use hedgerow_admin::{AdminClient, AdminError, ErrorCode};
 use hedgerow_env::BoxFuture;
-use hedgerow_protocol::{Encryption, LEVEL_SSE, RefusalKind};
+use hedgerow_protocol::{Encryption, RefusalKind};
 
 use crate::catalog::Item;
 use crate::cipher::{Cipher, key_with_proof};
-use crate::manifest::BUCKET_KEY_VERSION;
 use crate::manifest::{Manifest, SourceDisk};
 use crate::{BackupError, Progress, Repository, Result};
 
@@ -98,20 +97,6 @@ fn is_not_authentic(error: &AdminError) -> bool {
 fn needs_key(id: &str, master: &str, error: &AdminError) -> BackupError {
     let text = format!("{id} needs the master key {master:?}: {}", error.message);
     AdminError::new(error.code, text).into()
-}
-
-/// Refuses a cluster in which some node could serve the backup's objects as ciphertext.
-pub(crate) async fn check_level(client: &AdminClient, manifest: &Manifest) -> Result<()> {
-    if manifest.version == BUCKET_KEY_VERSION
-        && client.feature_levels().await?.feature_level < LEVEL_SSE
-    {
-        let text = format!(
-            "{} has encrypted objects, which need feature level {LEVEL_SSE}",
-            manifest.id
-        );
-        return Err(AdminError::new(ErrorCode::NeedsUpgrade, text).into());
-    }
-    Ok(())
 }
 
 /// The cipher of `manifest`, which is authentic. The cluster can also unwrap its bucket's key.

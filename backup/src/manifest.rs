@@ -24,7 +24,7 @@ pub(crate) const SHARE_VERSION: u32 = 3;
 /// The version of a manifest with `lost_bytes`, or with `encryption` although its disk has none.
 pub(crate) const OPTIONS_VERSION: u32 = 4;
 /// Of a bucket with encrypted objects or a key for them, which an earlier release would serve as ciphertext.
-pub(crate) const BUCKET_KEY_VERSION: u32 = 5;
+const BUCKET_KEY_VERSION: u32 = 5;
 /// Of a disk or share that demands TLS or an NVMe secret, which an earlier release would restore without.
 pub(crate) const HOST_LOGINS_VERSION: u32 = 6;
 /// The mark of a backup that a command or a request has made.

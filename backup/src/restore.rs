@@ -304,7 +304,6 @@ impl Repository {
             let work = async {
                 let item = self.choose(client, which).await?;
                 let manifest = restorable(&item, skips)?;
-                keys::check_level(client, manifest).await?;
                 let reader = Reader {
                     repository: self,
                     manifest,

@@ -53,7 +53,7 @@ pub(crate) fn run(
         if page.entries.is_empty() {
             match filter.actor.or(filter.target).or(filter.action) {
                 Some(_) => say!("no audit entry matches; names and actions must match in full"),
-                None => say!("no audit entries; changes are recorded from feature level 4 on"),
+                None => say!("no audit entries"),
             }
             return Ok(());
         }

@@ -255,10 +255,8 @@ impl Runner {
             }
             Err(error) => error,
         };
-        let has_none = matches!(
-            error.downcast_ref().map(|it: &AdminError| it.code),
-            Some(ErrorCode::NotFound | ErrorCode::NeedsUpgrade)
-        );
+        let code = error.downcast_ref().map(|it: &AdminError| it.code);
+        let has_none = code == Some(ErrorCode::NotFound);
         let text = format!("{name} may be a named target; ./{name} is a directory");
         Ok((at_path, (!has_none).then(|| error.context(text))))
     }

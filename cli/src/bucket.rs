@@ -428,13 +428,12 @@ async fn settings_if_known(
     // The holder has just failed to answer, and a warning says so.
     details.versioning?;
     match settings(session, &details.bucket.name).await {
-        Ok(settings) => return Some(settings),
-        Err(error) if error.code == ErrorCode::NeedsUpgrade => {}
+        Ok(settings) => Some(settings),
         Err(error) => {
-            (details.warnings).push(format!("its endpoints and rules are unknown: {error}"))
+            (details.warnings).push(format!("its endpoints and rules are unknown: {error}"));
+            None
         }
     }
-    None
 }
 
 async fn show_with_backup(session: &Session, name: &str) -> Result<(), AdminError> {

@@ -155,10 +155,10 @@ impl DevOptions {
 /// The URL of the disk for each service, and those of the HTTP servers, by the service's name.
 type Endpoints = BTreeMap<&'static str, String>;
 
-/// What clients log in with; `None` where the cluster's feature level is too low.
+/// What clients log in with.
 struct Credentials {
-    token: Option<String>,
-    key: Option<Key>,
+    token: String,
+    key: Key,
 }
 
 /// What later starts and other commands need to know.
@@ -481,7 +481,6 @@ pub(crate) fn run(
             if options.bench_proxy {
                 return crate::bench_proxy::serve(first, DISK).await;
             }
-            follow_upgrades(first, &endpoints, &credentials, &directory, options.json).await;
             std::future::pending().await
         };
         tokio::select! {
@@ -562,32 +561,6 @@ async fn serve(
     endpoints.insert("api", api.url());
     endpoints.extend(gateways.iter().map(|one| (one.protocol(), one.url())));
     Ok((api, endpoints, credentials))
-}
-
-/// Creates and prints the missing credentials as the cluster is upgraded.
-async fn follow_upgrades(
-    node: &Node,
-    endpoints: &Endpoints,
-    credentials: &Credentials,
-    directory: &Path,
-    in_json: bool,
-) {
-    let offer = |text: &str| {
-        if !in_json {
-            out::offer(text);
-        }
-    };
-    if credentials.token.is_none() {
-        let link = web::login_link(&endpoints["api"], &web::token_after_upgrade(node).await);
-        offer(&format!("  web UI       {link}"));
-    }
-    if credentials.key.is_none() {
-        offer(
-            &Key::after_upgrade(node, directory)
-                .await
-                .commands(endpoints),
-        );
-    }
 }
 
 /// Waits for the cluster, and returns the disk's URLs and the credentials. `gateways` are the

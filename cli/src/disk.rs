@@ -425,7 +425,7 @@ pub(crate) async fn create(session: &Session, options: CreateDisk) -> anyhow::Re
         disk_type,
         ..options.flags.into_spec(options.name, size_bytes)?
     };
-    let schedule = options.schedule.checked(session, None).await?;
+    let schedule = options.schedule.checked(None)?;
     let attempt = || {
         session.wait(
             "creating the disk",

@@ -5,7 +5,6 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
@@ -13,7 +12,7 @@ use hedgerow_env::{BoxFuture, event};
 use hedgerow_http::webhook::WebhookClient;
 use hedgerow_http::{Server, ServerConfig};
 use hedgerow_node::{Node, WebhookSender};
-use hedgerow_protocol::{LEVEL_OBJECTS, Webhook};
+use hedgerow_protocol::Webhook;
 use hedgerow_s3::{S3Config, S3Options};
 use hedgerow_swift::SwiftConfig;
 
@@ -21,8 +20,6 @@ use crate::api::{self, Https};
 
 /// The region that clients assume when they are given none.
 pub(crate) const REGION_DEFAULT: &str = "us-east-1";
-/// For asking the root for the feature level; long enough for an election.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The section `[s3]` or `[swift]`.
 #[derive(Debug)]
@@ -138,25 +135,6 @@ pub(crate) async fn serve(
         );
     }
     Ok(server)
-}
-
-/// Warns if the cluster that `node` has joined is too old for `servers`.
-pub(crate) async fn check_level(node: &Node, servers: &[Server]) {
-    if servers.is_empty() {
-        return;
-    }
-    // The node's own view of the level lags just after it has joined.
-    let level = node.groups().feature_level(LEVEL_TIMEOUT).await;
-    let is_too_old = level.is_ok_and(|level| level < LEVEL_OBJECTS);
-    for server in servers.iter().filter(|_| is_too_old) {
-        event!(
-            node.env(),
-            Warn,
-            server.protocol(),
-            "object storage needs feature level {LEVEL_OBJECTS}: requests are refused until \
-             `hedgerow cluster upgrade` has raised it"
-        );
-    }
 }
 
 /// Stops `servers` together, so that their requests share one grace period.

@@ -155,7 +155,6 @@ async fn run_node(
             endpoints.extend(server.as_ref().map(|server| ("api", server.url())));
             endpoints.extend(gateways.iter().map(|one| (one.protocol(), one.url())));
             out::offer(&serving(&name, &endpoints, in_json));
-            gateway::check_level(&node, &gateways).await;
             hedgerow_runtime::allocator::release_idle_code(&env).await;
         } => {}
     }

@@ -217,17 +217,10 @@ impl Roll<'_> {
         Ok(())
     }
 
-    /// A cluster below feature level 3 has no maintenance, and rebuilds nothing.
     async fn maintain(&self, node: &Node, duration: Option<Duration>) -> anyhow::Result<()> {
-        match (self
-            .session
-            .client
-            .set_maintenance(&node.id, duration, false))
-        .await
-        {
-            Err(error) if error.code != ErrorCode::NeedsUpgrade => Err(error.into()),
-            _ => Ok(()),
-        }
+        let client = &self.session.client;
+        client.set_maintenance(&node.id, duration, false).await?;
+        Ok(())
     }
 
     /// Makes `node` ready to stop, and returns its start count.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hedgerow_admin::{AdminError, ClusterSettings, ErrorCode, SettingValues};
 use hedgerow_env::{ByteCount, parse_byte_count};
-use hedgerow_protocol::{LEVEL_HEALING, Settings, TRASH_TIME_MAX};
+use hedgerow_protocol::{Settings, TRASH_TIME_MAX};
 use serde_json::json;
 
 use crate::client::Session;
@@ -294,15 +294,7 @@ fn table(all: &ClusterSettings) -> String {
         let (value, default) = (key.show(&all.settings), key.show(&all.defaults));
         [key.name().into(), value, default, key.meaning().into()]
     };
-    let mut text = render::table(columns, Key::ALL.map(row));
-    if all.feature_level < LEVEL_HEALING {
-        text.push_str(&render::warnings(&[format!(
-            "settings need feature level {LEVEL_HEALING} and the cluster is at level {}: run \
-             `hedgerow cluster upgrade`",
-            all.feature_level
-        )]));
-    }
-    text
+    render::table(columns, Key::ALL.map(row))
 }
 
 #[cfg(test)]

@@ -42,10 +42,7 @@ pub(crate) fn run(session: &Session, wait: bool) -> LocalBoxFuture<'_, anyhow::R
             }
         };
         let status = session.wait("reading the status", status).await?;
-        let mirrors = match status.feature_level >= hedgerow_protocol::LEVEL_MIRRORS {
-            true => session.client.list_mirrors().await?,
-            false => Vec::new(),
-        };
+        let mirrors = session.client.list_mirrors().await?;
         let trashed = trash::entries(&session.client).await?;
         if session.options.json {
             let mut document = serde_json::json!(status);

@@ -149,12 +149,10 @@ impl Notifier {
         let alerts = status.alerts.iter().cloned();
         let alerts = alerts.map(|alert| FiringAlert::new(alert, &self.log));
         let mut alerts = to_send(alerts.collect(), &record.delivery.firing);
-        if status.feature_level >= hedgerow_protocol::LEVEL_OPERATIONS {
-            // The recorder has the same status, and is only now recording the new alerts.
-            let now = self.env.cluster_time().estimate;
-            for alert in &mut alerts {
-                alert.started_at.get_or_insert_with(|| now.to_string());
-            }
+        // The recorder has the same status, and is only now recording the new alerts.
+        let now = self.env.cluster_time().estimate;
+        for alert in &mut alerts {
+            alert.started_at.get_or_insert_with(|| now.to_string());
         }
         self.cluster.clone_from(&status.cluster);
         if let Some(outage) = self.outage.clone() {

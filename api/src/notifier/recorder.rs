@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use hedgerow_admin::{AdminClient, AdminError};
 use hedgerow_env::{BoxFuture, Env, event};
-use hedgerow_protocol::{AlertLogRequest, AlertRecord, LEVEL_OPERATIONS, Principal};
+use hedgerow_protocol::{AlertLogRequest, AlertRecord, Principal};
 
 use super::{LOOK_PERIOD, QUORUM_PATIENCE, SharedStatus, root_outage};
 use crate::{Host, RootRole};
@@ -87,9 +87,6 @@ async fn record(
     logged: Vec<AlertRecord>,
 ) -> Result<(), AdminError> {
     let status = status.get(env, client).await?;
-    if status.feature_level < LEVEL_OPERATIONS {
-        return Ok(());
-    }
     let now = env.cluster_time().estimate;
     let present = status.alerts.iter().map(|alert| alert.to_record(now));
     let request = AlertLogRequest::RecordFiring(debouncer.firing(present.collect(), logged));

@@ -25,7 +25,7 @@ pub(super) fn take(body: &mut Value) -> Result<Option<bool>, Problem> {
 pub(super) fn describe(document: &mut Value) {
     document["components"]["schemas"]["DiskChange"]["properties"][FIELD] = json!({
         "description":
-            "`true` makes a block disk clustered, for good. It needs feature level 24.",
+            "`true` makes a block disk clustered, for good.",
         "type": ["boolean", "null"],
     });
 }

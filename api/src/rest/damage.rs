@@ -154,7 +154,7 @@ struct AcceptedLoss {
     #[serde(default)]
     #[schema(max_items = 1024)]
     nodes: Vec<String>,
-    /// Also give up what is corrupt beyond repair, unless a node with a copy is down. Needs feature level 24.
+    /// Also give up what is corrupt beyond repair, unless a node with a copy is down.
     #[serde(default)]
     corrupt: bool,
     /// Confirms that it cannot be undone.

@@ -153,7 +153,7 @@ async fn create_disk(caller: Caller, request: Keyed<Value>) -> Result<Response, 
     let creating = request.once(caller, |attempt| async move {
         let (client, schedule) = (&attempt.client, attempt.body.schedule.flatten());
         if let Some(schedule) = schedule {
-            schedule::check(client, schedule).await?;
+            schedule::check(schedule)?;
         }
         let creating = client.provision_disk(attempt.body.form, Some(attempt.nonce));
         let mut created = creating.await?;
@@ -203,7 +203,7 @@ async fn change_disk(
     } = Scheduled::<DiskChange>::read(body)?;
     let (client, mut attempt) = (&caller.client, 1);
     if let Some(Some(schedule)) = schedule {
-        schedule::check(client, schedule).await?;
+        schedule::check(schedule)?;
     }
     let (before, mut after) = loop {
         let seen = client.show_expected_disk(&path.name).await?;

@@ -52,10 +52,9 @@ pub(super) fn describe(document: &mut Value) {
 }
 
 /// Refuses a schedule that the cluster would refuse.
-pub(super) async fn check(client: &AdminClient, schedule: SnapshotSchedule) -> Result<(), Problem> {
+pub(super) fn check(schedule: SnapshotSchedule) -> Result<(), Problem> {
     let checked = Schedule::from(schedule).check();
-    checked.map_err(|why| Problem::invalid(format!("schedule: {why}")))?;
-    Ok(client.check_snapshot_level().await?)
+    checked.map_err(|why| Problem::invalid(format!("schedule: {why}")))
 }
 
 /// Gives `disk` the schedule, unless it has it.

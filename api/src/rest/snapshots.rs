@@ -122,7 +122,7 @@ async fn list_snapshots(
     request_body(content = NewSnapshot, example = json!({ "name": "before-upgrade" })),
     responses(
         (status = 201, description = "The snapshot.", body = Snapshot),
-        (status = 409, description = "The name is taken (`exists`), or `needs_upgrade`."),
+        (status = 409, description = "The name is taken (`exists`)."),
     )
 )]
 async fn create_snapshot(
@@ -177,7 +177,7 @@ struct SnapshotGroup {
     ),
     responses(
         (status = 201, description = "The snapshots.", body = SnapshotGroup),
-        (status = 409, description = "The name is taken (`exists`), or `needs_upgrade`."),
+        (status = 409, description = "The name is taken (`exists`)."),
     )
 )]
 async fn create_snapshot_group(

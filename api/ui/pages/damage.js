@@ -18,8 +18,6 @@ import { may } from "../lib/session.js";
 /** @import { Resource } from "../lib/resource.js" */
 
 const CONFIRMATION = "accept";
-/** From this feature level on, corrupt data can be given up. */
-const LEVEL_CORRUPTION = 24;
 
 /** @param {Api.DamagedRange} range */
 function rangeText({ offset, length, is_lost: isLost, is_corrupt: isCorrupt }) {
@@ -58,14 +56,11 @@ function acceptedText(accepted) {
   return "Nothing was marked as lost. Data stays while a node that was not chosen may have it.";
 }
 
-/**
- * @param {{ down: string[], corrupt: boolean }} props the nodes that are down, and whether corrupt
- *   data is given up too
- */
-function AcceptLoss({ down, corrupt }) {
+/** @param {{ down: string[] }} props the nodes that are down */
+function AcceptLoss({ down }) {
   const { values, bind } = useForm({ nodes: /** @type {string[]} */ ([]), typed: "" });
   const accept = async () => {
-    const loss = { nodes: values.nodes, corrupt, force: true };
+    const loss = { nodes: values.nodes, corrupt: true, force: true };
     return acceptedText(await send("POST", "/damage/accept", loss));
   };
   return html`<${FormDialog} title="Accept the loss?" action="Accept the loss" danger
@@ -75,10 +70,7 @@ function AcceptLoss({ down, corrupt }) {
       ${" "}in snapshots and clones. That data can then be overwritten, and does not come back with
       ${" "}its node or its drive.
     </p>
-    ${
-      corrupt &&
-      html`<p>It also gives up corrupt data, unless a node that is down may have it intact.</p>`
-    }
+    <p>It also gives up corrupt data, unless a node that is down may have it intact.</p>
     ${
       down.length > 0 &&
       html`<${Checkboxes} label="Lost nodes" options=${down} ...${bind("nodes")} />`
@@ -116,14 +108,13 @@ function diskTable(disks) {
 function overview(status) {
   const { disk_health: all, damaged, under_replicated_bytes: missing, nodes, alerts } = status;
   const disks = all?.filter((disk) => disk.unavailable_bytes + disk.lost_bytes > 0);
-  const corrupt = status.feature_level >= LEVEL_CORRUPTION;
   // A write log that cannot be replayed blocks its disk, although all stored data can be read.
   const blocked = alerts.filter(({ kind }) => kind === "io_blocked");
   const down = nodes.filter((node) => node.state === "down").map(({ name }) => name);
   const accept =
     may("administer") &&
     (blocked.length > 0 || disks?.some((disk) => disk.unavailable_bytes > 0)) &&
-    html`<${Button} kind="danger" onClick=${() => openDialog(AcceptLoss, { down, corrupt })}>
+    html`<${Button} kind="danger" onClick=${() => openDialog(AcceptLoss, { down })}>
       Accept the loss
     <//>`;
   const notice = (/** @type {Api.Alert} */ { message }) =>

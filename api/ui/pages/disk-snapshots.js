@@ -95,7 +95,6 @@ function snapshotTable(disk, snapshots) {
 function Space({ disk }) {
   /** @type {Resource<Api.DiskSpace>} */
   const { data, error } = useResource(path`/disks/${disk.name}/space`, SPACE_POLL_MS);
-  if (hasCode(error, "needs_upgrade")) return null;
   return html`
     ${error && html`<${Notice} tone="warn">The space could not be measured. ${error.message}<//>`}
     <div class="columns stats">

@@ -50,7 +50,7 @@ pub(super) async fn follow_addresses(node: &Node, gateways: &[&str]) -> Result<(
     while client.settings().await.is_err() && node.env().now() < give_up {
         node.env().sleep(FORMING_POLL).await;
     }
-    persist(follow).await.map(drop)
+    persist(follow).await
 }
 
 /// Limits the disks and shares that name no host to this machine.

@@ -26,8 +26,8 @@ pub(super) fn announcement(
         let line = json!({
             "schema_version": 1, "ready": [url], "program": own, "directory": directory, "pid": stop,
             "endpoints": endpoints, "token": token, "key_file": key_file(directory),
-            "s3_access_key": key.as_ref().map(|key| &key.id),
-            "s3_secret_key": key.as_ref().map(|key| &key.secret),
+            "s3_access_key": key.id,
+            "s3_secret_key": key.secret,
         });
         return line.to_string();
     }
@@ -36,11 +36,7 @@ pub(super) fn announcement(
         Ok(default) if default == directory => String::new(),
         _ => format!(" --dir {}", shell_word(&directory.to_string_lossy())),
     };
-    let too_old = format!("needs a newer feature level: {own} cluster upgrade{at}");
-    let objects = match key {
-        Some(key) => key.commands(endpoints),
-        None => format!("  S3, Swift    {too_old}"),
-    };
+    let objects = key.commands(endpoints);
     let nvme = endpoints.get("nvme").and_then(|url| connect_command(url));
     let nvme = nvme.map_or(String::new(), |connect| {
         format!("  NVMe/TCP     sudo modprobe nvme-tcp && sudo {connect}\n")
@@ -57,10 +53,7 @@ pub(super) fn announcement(
         ),
     };
     let shares = files::commands(&endpoints["nfs"], &own, &at);
-    let ui = match token {
-        Some(token) => web::login_link(&endpoints["api"], token),
-        None => too_old,
-    };
+    let ui = web::login_link(&endpoints["api"], token);
     format!(
         "ready {url}\n{nbd}  web UI       {ui}\n  \
          list disks   {own} disk list{at}\n  status       {own} status{at}\n  \
@@ -107,8 +100,8 @@ mod tests {
     fn credentials(token: &str, id: &str, secret: &str) -> Credentials {
         let (id, secret) = (id.into(), secret.into());
         Credentials {
-            token: Some(token.into()),
-            key: Some(Key { id, secret }),
+            token: token.into(),
+            key: Key { id, secret },
         }
     }
 
@@ -166,11 +159,12 @@ mod tests {
     fn a_restricted_disk_gets_no_commands_that_it_would_refuse() {
         let urls = ["iscsi://a:1/b/0", "nvme://a:2/b"].map(String::from);
         let mut endpoints = endpoints(&urls).unwrap();
-        endpoints.insert("nfs", "nfs://a:2049".into());
-        let (token, key) = (None, None);
+        for service in ["nfs", "api", "s3", "swift"] {
+            endpoints.insert(service, format!("{service}://a:1"));
+        }
         let told = announcement(
             &endpoints,
-            &Credentials { token, key },
+            &credentials("t", "i", "s"),
             Path::new("/d"),
             false,
         );

@@ -11,7 +11,6 @@ use hedgerow_admin::{NewAccessKey, new_access_secret};
 use hedgerow_env::NetworkError;
 use hedgerow_http::Server;
 use hedgerow_node::Node;
-use hedgerow_protocol::LEVEL_OBJECTS;
 use hedgerow_s3::{IssuerConfig, S3Config, S3Options};
 
 use super::{ANY_FREE_PORT, DevOptions, Endpoints, admin, node_name};
@@ -93,8 +92,8 @@ pub(super) struct Key {
 }
 
 impl Key {
-    /// Stores the key of `directory` in the cluster; `None` if its feature level is too low.
-    pub(super) async fn store(node: &Node, directory: &Path) -> anyhow::Result<Option<Self>> {
+    /// Stores the key of `directory` in the cluster.
+    pub(super) async fn store(node: &Node, directory: &Path) -> anyhow::Result<Self> {
         let path = directory.join(SECRET_FILE);
         let is_there = path.try_exists();
         let secret = match is_there.with_context(|| path.display().to_string())? {
@@ -112,13 +111,8 @@ impl Key {
         };
         let client = admin::client(node);
         let stored = admin::persist(|| client.put_access_key(&new, &secret)).await;
-        let stored = stored.with_context(|| format!("the access key of {}", path.display()))?;
-        Ok(stored.map(|key| Self { id: key.id, secret }))
-    }
-
-    /// Waits until the cluster has been upgraded, and stores the key.
-    pub(super) async fn after_upgrade(node: &Node, directory: &Path) -> Self {
-        admin::after_upgrade(node, LEVEL_OBJECTS, || Self::store(node, directory)).await
+        let key = stored.with_context(|| format!("the access key of {}", path.display()))?;
+        Ok(Self { id: key.id, secret })
     }
 
     /// Two lines of the announcement: a command for each gateway.

@@ -7,7 +7,6 @@ use hedgerow_admin::{AdminError, NewToken, RoleName, new_token_secret};
 use hedgerow_api::Server;
 use hedgerow_env::NetworkError;
 use hedgerow_node::Node;
-use hedgerow_protocol::LEVEL_MANAGEMENT;
 
 use super::{ANY_FREE_PORT, admin};
 use crate::api::{self, ApiOptions, Https};
@@ -32,8 +31,8 @@ pub(super) async fn serve(node: &Node, asked: Option<&str>) -> anyhow::Result<Se
     }
 }
 
-/// A new admin token; `None` if the cluster's feature level is too low for one.
-pub(super) async fn token(node: &Node) -> Result<Option<String>, AdminError> {
+/// A new admin token.
+pub(super) async fn token(node: &Node) -> Result<String, AdminError> {
     let client = admin::client(node);
     let secret = new_token_secret(node.env());
     let new = NewToken {
@@ -42,13 +41,8 @@ pub(super) async fn token(node: &Node) -> Result<Option<String>, AdminError> {
         tenant: None,
         expires_in_seconds: None,
     };
-    let stored = admin::persist(|| client.put_token(&new, &secret)).await?;
-    Ok(stored.map(|_| secret))
-}
-
-/// Waits until the cluster has been upgraded, and returns its token.
-pub(super) async fn token_after_upgrade(node: &Node) -> String {
-    admin::after_upgrade(node, LEVEL_MANAGEMENT, || token(node)).await
+    admin::persist(|| client.put_token(&new, &secret)).await?;
+    Ok(secret)
 }
 
 /// The token is in the fragment, which a browser sends to no server.

@@ -99,7 +99,7 @@ pub(super) async fn run(session: &Session, options: CloneDisk) -> anyhow::Result
     let (client, purge) = (&session.client, options.purge);
     options.policy.confirm(client).await?;
     let spec = options.into_spec(size_bytes)?;
-    let schedule = schedule.checked(session, None).await?;
+    let schedule = schedule.checked(None)?;
     let tenant = match spec.tenant.clone() {
         Some(chosen) => chosen,
         None => purge.owner_of(client, &disk).await?,

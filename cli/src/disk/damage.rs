@@ -202,17 +202,9 @@ async fn give_up_corrupt(session: &Session, nodes: &[String]) -> anyhow::Result<
     let accept =
         || (session.client).accept_corruption(nodes, |name| *at() = format!(", at {name}"));
     let line = || format!("reading corrupt data again{}", at());
-    let accepted = match session
+    let accepted = session
         .show(line, session.client.with_retries(accept))
-        .await
-    {
-        // The rest of the command has worked at such a level.
-        Err(error) if error.code == ErrorCode::NeedsUpgrade => {
-            eprintln!("warning: corrupt data is not marked as lost: {error}");
-            return Ok(Vec::new());
-        }
-        accepted => accepted?,
-    };
+        .await?;
     if !accepted.awaited.is_empty() {
         eprintln!(
             "warning: corrupt data that may be intact on {} is not marked as lost: start each such node, or name \

@@ -52,7 +52,7 @@ pub(super) async fn run(session: &Session, options: ImportDisk) -> anyhow::Resul
     options.flags.confirm(client).await?;
     let purge = options.flags.purge();
     let mut spec = options.flags.into_spec(options.name, 0)?;
-    let schedule = options.schedule.checked(session, None).await?;
+    let schedule = options.schedule.checked(None)?;
     let limits = ImageLimits {
         size_bytes: options.max_size.0,
         room_bytes: room_bytes(session, &spec).await,

@@ -78,19 +78,12 @@ impl ScheduleFlags {
         Ok(Some(schedule))
     }
 
-    /// As [`Self::applied_to`], and refuses a schedule that the cluster would refuse.
-    pub(super) async fn checked(
+    /// As [`Self::applied_to`], with the error that the cluster would give.
+    pub(super) fn checked(
         &self,
-        session: &Session,
         present: Option<SnapshotSchedule>,
     ) -> Result<Option<SnapshotSchedule>, AdminError> {
-        let schedule = self.applied_to(present);
-        let schedule = schedule.map_err(|why| AdminError::new(ErrorCode::Invalid, why))?;
-        if schedule != present {
-            let checking = session.client.check_snapshot_level();
-            session.wait("checking the feature level", checking).await?;
-        }
-        Ok(schedule)
+        (self.applied_to(present)).map_err(|why| AdminError::new(ErrorCode::Invalid, why))
     }
 }
 

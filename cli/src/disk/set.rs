@@ -137,7 +137,7 @@ pub(super) async fn run(session: &Session, options: SetDisk) -> anyhow::Result<(
         );
         crate::confirm::require(&consequence, &format!("Use {name} as it is?"))?;
     }
-    let schedule = flags.checked(session, before.schedule).await?;
+    let schedule = flags.checked(before.schedule)?;
     let after = if flags.is_given() && change == DiskChange::default() && clustered.is_none() {
         schedule::set(session, before.clone(), schedule, None).await?
     } else {

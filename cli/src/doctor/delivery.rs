@@ -1,6 +1,6 @@
 //! The check `alerts`: whether the last mail and the last post to the webhook were delivered.
 
-use hedgerow_admin::{AdminClient, AdminError, ErrorCode};
+use hedgerow_admin::{AdminClient, AdminError};
 use hedgerow_protocol::InspectionFinding as Finding;
 
 use super::warning;
@@ -22,8 +22,6 @@ fn finding(receiver: &str, last: Result<Option<String>, AdminError>) -> Option<F
             format!("the last delivery by {receiver} failed: {}", error?),
             format!("mend the receiver, or set it again with `hedgerow alert {receiver}`"),
         )),
-        // Such a cluster cannot have this receiver.
-        Err(error) if error.code == ErrorCode::NeedsUpgrade => None,
         Err(error) => Some(warning(
             CHECK,
             format!("the state of delivery by {receiver} cannot be read: {error}"),
@@ -41,7 +39,5 @@ mod tests {
         let refused = finding("mail", Ok(Some("the server refused left@x".into()))).unwrap();
         assert!(refused.message.contains("left@x") && refused.cure.contains("alert mail"));
         assert_eq!(finding("mail", Ok(None)), None);
-        let old = AdminError::new(ErrorCode::NeedsUpgrade, String::new());
-        assert_eq!(finding("mail", Err(old)), None);
     }
 }

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use hedgerow_admin::{AdminClient, AdminError, ErrorCode};
+use hedgerow_admin::AdminClient;
 use hedgerow_env::{CertificateSubject, ClientRole, NodeId};
 use hedgerow_pki::{
     Authority, Certificate, MODE_PUBLIC, MODE_SECRET, Order, PkiError, PrivateKey, create_file,
     read_pem, replace_file,
 };
-use hedgerow_protocol::{CREDENTIAL_SECONDS_DEFAULT, LEVEL_MANAGEMENT, TlsMode};
+use hedgerow_protocol::{CREDENTIAL_SECONDS_DEFAULT, TlsMode};
 use serde::Serialize;
 
 use super::config_text::with_mode;
@@ -337,12 +337,6 @@ pub(super) async fn secure(config: &Path, logging: Logging) -> anyhow::Result<Ou
     check_absent(founding_paths(&site))?;
     let client = AdminClient::new(client_env(logging), vec![site.node.advertise.clone()])?;
     let status = client.status().await?;
-    if client.feature_levels().await?.feature_level < LEVEL_MANAGEMENT {
-        let text = format!(
-            "this needs feature level {LEVEL_MANAGEMENT}: run `hedgerow cluster upgrade` first"
-        );
-        return Err(AdminError::new(ErrorCode::NeedsUpgrade, text).into());
-    }
     let mut nodes = status.nodes.iter();
     if let Some(other) = nodes.find(|node| mode_of(node).is_some_and(|mode| mode != TlsMode::Off)) {
         bail!(

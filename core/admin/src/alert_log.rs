@@ -5,8 +5,7 @@
 
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, AlertLogReply, AlertLogRequest, AlertRecord, LEVEL_OPERATIONS,
-    SilenceRecord,
+    AdminReply, AdminRequest, AlertLogReply, AlertLogRequest, AlertRecord, SilenceRecord,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -176,7 +175,7 @@ impl AdminClient {
     /// As [`AdminClient::status`].
     pub async fn firing_alerts(&self) -> Result<Vec<FiringAlert>, AdminError> {
         let status = self.status().await?;
-        let log = match status.alerts.is_empty() || status.feature_level < LEVEL_OPERATIONS {
+        let log = match status.alerts.is_empty() {
             true => AlertLogReply::default(),
             false => self.read_alert_log().await?,
         };
@@ -205,7 +204,7 @@ impl AdminClient {
     /// Sets a silence.
     ///
     /// # Errors
-    /// `Invalid`, `NeedsUpgrade` below feature level 23, or no answer.
+    /// `Invalid`, or no answer.
     pub async fn silence(&self, new: NewSilence) -> Result<Silence, AdminError> {
         let request = AlertLogRequest::Silence {
             pattern: new.pattern.trim().into(),
@@ -245,7 +244,7 @@ impl AdminClient {
     /// For a node's recorder: sends any request about the log.
     ///
     /// # Errors
-    /// `NeedsUpgrade` for a change below feature level 23, or no answer.
+    /// A refusal, or no answer.
     pub async fn call_alert_log(
         &self,
         request: AlertLogRequest,

@@ -1,4 +1,4 @@
-//! Named backup targets, and the tasks of the jobs that work on them. Feature level 5.
+//! Named backup targets, and the tasks of the jobs that work on them.
 //!
 //! Does not: reach a target (`hedgerow-backup` does).
 

@@ -1,4 +1,4 @@
-//! Backups that the cluster runs by itself: their schedules, and what has become of them. Level 14.
+//! Backups that the cluster runs by itself: their schedules, and what has become of them.
 
 use hedgerow_env::{WallTime, duration};
 use hedgerow_protocol::{

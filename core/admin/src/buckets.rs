@@ -1,4 +1,4 @@
-//! Buckets, their objects and access keys. Needs feature level 6.
+//! Buckets, their objects and access keys.
 //!
 //! Invariant: a change names its bucket by id, so a retry cannot hit a later one of the same name.
 

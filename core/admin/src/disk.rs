@@ -27,7 +27,7 @@ pub struct NewDisk {
     pub policy: Policy,
     /// Free text for people.
     pub description: String,
-    /// Whether it refuses deletion and shrinking. Needs feature level 2.
+    /// Whether it refuses deletion and shrinking.
     pub protected: bool,
 }
 
@@ -319,8 +319,7 @@ impl AdminClient {
     }
 
     /// As [`AdminClient::create_disk`], for a disk whose copies stay within `data_centres`: any
-    /// number for a data-centre-aware disk, or one for a rack-aware one. Needs feature level 3,
-    /// unless the list is empty.
+    /// number for a data-centre-aware disk, or one for a rack-aware one.
     ///
     /// # Errors
     /// As [`AdminClient::create_disk`].
@@ -429,7 +428,7 @@ impl AdminClient {
     }
 
     /// Changes a disk's policy, also while it is in use. It returns once the change is committed;
-    /// the data moves in the background. Needs feature level 3.
+    /// the data moves in the background.
     ///
     /// # Errors
     /// `Invalid` when the cluster cannot satisfy the policy, or as

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::{ByteCount, NodeId};
 use hedgerow_protocol::{
-    CatchingUp, ClusterReport, HealthReport, LEVEL_1_WARNING, LEVEL_DISK_OPTIONS, LEVEL_HEALING,
-    NodeRecord, NodeState, Policy, Residence, SecurityReport,
+    CatchingUp, ClusterReport, HealthReport, NodeRecord, NodeState, Policy, Residence,
+    SecurityReport,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -70,7 +70,6 @@ pub(crate) fn assess(
     findings.extend(status.nodes.iter().filter_map(gateway_files));
     findings.extend(lacking_gateways(&status.nodes));
     findings.extend(status.nodes.iter().filter_map(client_cache));
-    findings.extend(level(report.feature_level));
     findings.extend(crate::upgrade::unfinished(status).map(|alert| (Health::Ok, alert.message)));
     findings.extend(healing.and_then(needed_nodes));
     findings.sort_by_key(|(health, _)| std::cmp::Reverse(*health));
@@ -296,12 +295,7 @@ fn unreported_shards(report: &HealthReport) -> Option<Finding> {
         "the health of disks is unknown: shards {shards:?} did not report it (busy, or led by an \
          older version)"
     );
-    // Below that level leaders of an older version are to be expected, and nothing can be removed.
-    let health = match report.cluster.feature_level >= LEVEL_HEALING {
-        true => Health::Degraded,
-        false => Health::Ok,
-    };
-    (!shards.is_empty()).then_some((health, text))
+    (!shards.is_empty()).then_some((Health::Degraded, text))
 }
 
 /// Nodes whose RPC other hosts can use without authentication.
@@ -332,20 +326,6 @@ fn gateway_files(node: &Node) -> Option<Finding> {
 fn client_cache(node: &Node) -> Option<Finding> {
     let warning = node.client_cache.as_ref()?.warning(&node.name)?;
     Some((Health::Ok, warning))
-}
-
-fn level(committed: u16) -> Vec<Finding> {
-    let mut advice = Vec::new();
-    if committed < LEVEL_DISK_OPTIONS {
-        advice.push(LEVEL_1_WARNING.to_owned());
-    }
-    if committed < LEVEL_HEALING {
-        advice.push(format!(
-            "lost copies are not rebuilt below feature level {LEVEL_HEALING}: run `hedgerow cluster \
-             upgrade` once every node is upgraded"
-        ));
-    }
-    advice.into_iter().map(|text| (Health::Ok, text)).collect()
 }
 
 /// An estimate, where the shards did not report on their containers.

@@ -127,7 +127,7 @@ impl AdminClient {
     /// For a node's sampler: adds the last minute to the history.
     ///
     /// # Errors
-    /// `NeedsUpgrade` below feature level 16, or no answer.
+    /// A refusal, or no answer.
     pub async fn record_history(&self) -> Result<(), AdminError> {
         let space = space_sample(&self.status().await?);
         self.monitoring(MonitoringRequest::Sample(space))

@@ -1,4 +1,4 @@
-//! Master keys: their state, their rotation, and the keys of backups. Feature level 8.
+//! Master keys: their state, their rotation, and the keys of backups.
 
 use hedgerow_protocol::{
     AdminReply, AdminRequest, BackupKey, KeyFileText, KmsReply, KmsReport, KmsRequest,

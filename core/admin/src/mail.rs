@@ -196,7 +196,7 @@ impl AdminClient {
     /// Starts or stops mailing alerts. New recipients are sent the present ones within seconds.
     ///
     /// # Errors
-    /// `Invalid`, `NeedsUpgrade` below feature level 16, or no answer.
+    /// `Invalid`, or no answer.
     pub async fn set_mail(&self, settings: Option<MailSettings>) -> Result<Mail, AdminError> {
         let url = settings.as_ref().map(MailSettings::to_url).transpose();
         let url = url.map_err(|text| AdminError::new(ErrorCode::Invalid, text))?;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use hedgerow_env::{ByteCount, Scheme};
-use hedgerow_protocol::{LEVEL_ERASURE, Policy, SpaceTrend};
+use hedgerow_protocol::{Policy, SpaceTrend};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -179,10 +179,8 @@ impl ClusterStatus {
             && sizes.len() == usize::from(widest.map_or(0, Scheme::width).max(*most))
             && sizes.len() >= SURVIVING_NODES_MIN;
         let obstacle = rebuild_obstacle(self, &sizes, replication_factors, widest);
-        let offered = Scheme::ALL
+        let erasure = Scheme::ALL
             .iter()
-            .filter(|_| self.feature_level >= LEVEL_ERASURE);
-        let erasure = offered
             .filter_map(|it| SchemeSpace::of(*it, &free, &sizes))
             .collect();
         self.usable_bytes = Some(fitting(&free, copies.into()));

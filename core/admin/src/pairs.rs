@@ -95,16 +95,12 @@ impl AdminClient {
         }
     }
 
-    /// The pairs, by name, with those of their members that are among `nodes`. A cluster below
-    /// feature level 10 has none.
+    /// The pairs, by name, with those of their members that are among `nodes`.
     ///
     /// # Errors
     /// No answer.
     pub async fn pairs(&self, nodes: &[Node]) -> Result<Vec<Pair>, AdminError> {
-        match self.call_for_pairs(PairRequest::List, nodes).await {
-            Err(error) if error.code == ErrorCode::NeedsUpgrade => Ok(Vec::new()),
-            listed => listed,
-        }
+        self.call_for_pairs(PairRequest::List, nodes).await
     }
 
     /// Moves the address of `pair` to its standby, unless it has moved since `pair` was listed.

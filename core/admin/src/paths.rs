@@ -1,4 +1,4 @@
-//! A disk's iSCSI paths and persistent reservations. Needs feature level 10.
+//! A disk's iSCSI paths and persistent reservations.
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{

@@ -213,7 +213,7 @@ impl AdminClient {
     /// failed and removed stores and those of `nodes`. Tells `progress` the blob that it has come to.
     ///
     /// # Errors
-    /// [`AdminError`]; `NeedsUpgrade` below feature level 24. It may be repeated.
+    /// [`AdminError`]. It may be repeated.
     pub async fn accept_corruption(
         &self,
         nodes: &[String],
@@ -248,7 +248,7 @@ impl AdminClient {
     /// Ends the alert that `disk` may lack acknowledged writes. Returns whether it had that alert.
     ///
     /// # Errors
-    /// [`AdminError`]; `NeedsUpgrade` below feature level 24.
+    /// [`AdminError`].
     pub async fn dismiss_missing_writes(&self, disk: &str) -> Result<bool, AdminError> {
         let disk = disk.to_owned();
         match self.damage(DamageRequest::Dismiss { disk }).await? {

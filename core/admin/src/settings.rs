@@ -70,7 +70,7 @@ pub struct ClusterSettings {
     pub defaults: SettingValues,
     /// Counts the changes.
     pub revision: u64,
-    /// The cluster's feature level. Below level 3 the settings cannot be changed.
+    /// The cluster's feature level.
     pub feature_level: u16,
     #[serde(skip)]
     stored: Settings,
@@ -112,8 +112,7 @@ impl AdminClient {
     /// Applies `change` to the present settings, and again to newer ones if they change meanwhile.
     ///
     /// # Errors
-    /// [`ErrorCode::Invalid`] for a value beyond its limits, [`ErrorCode::NeedsUpgrade`] below
-    /// feature level 3, or no answer.
+    /// [`ErrorCode::Invalid`] for a value beyond its limits, or no answer.
     pub async fn change_settings(
         &self,
         change: impl Fn(&mut Settings),

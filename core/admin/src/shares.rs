@@ -1,4 +1,4 @@
-//! File shares: their JSON forms, and changes to their exports. Needs feature level 9.
+//! File shares: their JSON forms, and changes to their exports.
 //!
 //! A share is created and changed as a disk is. Invariants: exports never turn a new block disk into
 //! a share; a share's first export replaces the implied one; removing the last export closes it.

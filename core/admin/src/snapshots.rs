@@ -1,4 +1,4 @@
-//! Snapshots, clones, and the contents of disks. All of it needs feature level 5.
+//! Snapshots, clones, and the contents of disks.
 //!
 //! Invariant: a [`Snapshot`] that was looked up is named by its id from then on, so no later
 //! request can hit another snapshot that has taken its name.
@@ -46,24 +46,6 @@ impl AdminClient {
         match self.call(AdminRequest::Snapshots(request)).await? {
             AdminReply::Snapshots(reply) => Ok(*reply),
             other => Err(AdminError::unexpected(&other)),
-        }
-    }
-
-    /// Checks that the cluster has feature level 5, before work that would otherwise be refused
-    /// half-way.
-    ///
-    /// # Errors
-    /// [`ErrorCode::NeedsUpgrade`], or no answer.
-    pub async fn check_snapshot_level(&self) -> Result<(), AdminError> {
-        // A tenant may not read the levels. It may ask this, and a node checks the level first.
-        let probe = SnapshotRequest::Family {
-            disk: String::new(),
-        };
-        match self.call_snapshots(probe).await {
-            Err(error) if !matches!(error.code, ErrorCode::NotFound | ErrorCode::Invalid) => {
-                Err(error)
-            }
-            _ => Ok(()),
         }
     }
 }

@@ -514,16 +514,14 @@ impl AdminClient {
             other => return Err(AdminError::unexpected(&other)),
         };
         let mut alerts = crate::alerts::firing(&status, self.env.cluster_time().estimate);
-        if status.feature_level >= hedgerow_protocol::LEVEL_MIRRORS {
-            // A failure must not read as the end of the mirrors' alerts.
-            alerts.extend(crate::mirror_alerts(&self.list_mirrors().await?));
-        }
+        // A failure must not read as the end of the mirrors' alerts.
+        alerts.extend(crate::mirror_alerts(&self.list_mirrors().await?));
         let unknown = status
             .pools
             .iter()
             .filter(|it| it.state == PoolState::Unknown);
         let silent = Vec::from_iter(unknown.map(|pool| pool.node.as_str()));
-        if !silent.is_empty() && status.feature_level >= hedgerow_protocol::LEVEL_OPERATIONS {
+        if !silent.is_empty() {
             let mut carried = crate::alert_log::unreported(&self.read_alert_log().await?, &silent);
             carried.retain(|one| alerts.iter().all(|alert| alert.id != one.id));
             alerts.extend(carried);

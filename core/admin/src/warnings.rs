@@ -56,7 +56,7 @@ impl AdminClient {
     /// One warning for each hold on the snapshots of a disk, except for those of backups.
     async fn held_snapshots(&self, name: &str) -> Result<Vec<String>, AdminError> {
         let snapshots = match self.list_snapshots(name, false).await {
-            Err(it) if matches!(it.code, ErrorCode::NotFound | ErrorCode::NeedsUpgrade) => vec![],
+            Err(it) if it.code == ErrorCode::NotFound => vec![],
             listed => listed?,
         };
         let holds = snapshots.iter().flat_map(|snapshot| {

@@ -111,11 +111,6 @@ pub const LEVEL_HOST_LOGINS: u16 = 24;
 /// The feature level from which a cluster with no option set admits nobody.
 pub const LEVEL_SAFE_DEFAULTS: u16 = 25;
 
-/// What operators are told of a cluster below [`LEVEL_DISK_OPTIONS`].
-pub const LEVEL_1_WARNING: &str = "the cluster is at feature level 1: a new disk's SCSI identity may \
-    equal one of another cluster, and hosts of a deleted disk can reconnect to a new disk of its \
-    name; run `hedgerow cluster upgrade` once every node is upgraded";
-
 /// The protocol version that a build speaks at least if it knows `feature_level`.
 #[must_use]
 pub const fn protocol_version_of(feature_level: u16) -> u16 {

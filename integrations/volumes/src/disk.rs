@@ -39,7 +39,6 @@ pub(crate) struct Disk {
     pub(crate) protected: bool,
     /// Only of the nodes that answered, in the same order each time.
     pub(crate) urls: Vec<String>,
-    pub(crate) attached_to: Vec<String>,
     pub(crate) clients: Option<Vec<Client>>,
     /// Older clusters have none.
     pub(crate) etag: Option<String>,
@@ -272,19 +271,6 @@ impl Disk {
         Ok(urls)
     }
 
-    /// The URL of a share in a cluster where only its holder serves it. Hosts stay with the recorded
-    /// one until it is down and has lost the share.
-    pub(crate) fn sole_server(&self, virtual_addresses: &[IpAddr]) -> Result<String> {
-        let mut urls = self.portals(Protocol::default(), virtual_addresses)?;
-        match self.label().and_then(|label| label.server) {
-            Some(url) if urls.contains(&url) => Ok(url),
-            Some(url) if !self.attached_to.is_empty() => {
-                Err(Kind::Unavailable.because(format!("the node of {url} does not answer")))
-            }
-            _ => Ok(urls.swap_remove(0)),
-        }
-    }
-
     /// Removes from `options` what neither this disk nor its clones can change. Fails if they would.
     pub(crate) fn take_fixed(&self, options: &mut Options) -> Result<()> {
         for field in FIXED {
@@ -360,26 +346,6 @@ mod tests {
         assert!(is_own("csi-db", &label));
         assert!(!is_own("csi-db", "") && !is_own("csi-db", "made by hand"));
         assert!(!is_own("csi-db-copy", &label) && !is_own("other-db", &label));
-    }
-
-    #[test]
-    fn a_share_keeps_its_server_until_that_has_lost_it() {
-        let label = Label {
-            server: Some("nfs://b/s".into()),
-            ..Label::default()
-        };
-        let mut share = Disk {
-            kind: "share".into(),
-            description: json!(label).to_string(),
-            urls: vec!["nfs://a/s".into(), "nfs://b/s".into()],
-            attached_to: vec!["b".into()],
-            ..Disk::default()
-        };
-        assert_eq!(share.sole_server(&[]).unwrap(), "nfs://b/s");
-        share.urls.pop();
-        assert_eq!(share.sole_server(&[]).unwrap_err().kind, Kind::Unavailable);
-        share.attached_to.clear();
-        assert_eq!(share.sole_server(&[]).unwrap(), "nfs://a/s");
     }
 
     #[test]

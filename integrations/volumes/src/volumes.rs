@@ -26,8 +26,6 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 const PAGE_DISKS: usize = 500;
 /// Nodes export a new disk within about 1 s.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The feature level from which every node serves every share.
-const LEVEL_SHARES_EVERYWHERE: u64 = 15;
 
 pub(crate) struct Volumes(pub(crate) Api);
 
@@ -340,10 +338,7 @@ impl Volumes {
     async fn publish_share(&self, share: &Disk) -> Result<Attachment> {
         share.check_mountable()?;
         let virtual_addresses = self.virtual_addresses().await?;
-        let urls = match self.serves_shares_everywhere().await? {
-            true => share.portals(Protocol::default(), &virtual_addresses)?,
-            false => vec![share.sole_server(&virtual_addresses)?],
-        };
+        let urls = share.portals(Protocol::default(), &virtual_addresses)?;
         let with_server = |share: &Disk| {
             let mut label = share.label()?;
             let former = label.server.replace(urls[0].clone());
@@ -356,14 +351,6 @@ impl Volumes {
             is_empty: false,
             shape: share.shape(),
         })
-    }
-
-    /// A tenant's token cannot read the feature level, and assumes that they do.
-    async fn serves_shares_everywhere(&self) -> Result<bool> {
-        let Some(settings) = self.get_if_allowed("/settings").await? else {
-            return Ok(true);
-        };
-        Ok(settings["feature_level"].as_u64() >= Some(LEVEL_SHARES_EVERYWHERE))
     }
 
     async fn virtual_addresses(&self) -> Result<Vec<IpAddr>> {

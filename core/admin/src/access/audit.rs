@@ -120,7 +120,7 @@ pub struct AuditPage {
 
 impl AdminClient {
     /// A page of the audit log. A tenant gets the entries of its own tokens, and what others did
-    /// to its objects. Below feature level 4 the log is empty.
+    /// to its objects.
     ///
     /// # Errors
     /// `NeedsUpgrade` if the node is too old to search by action, or no answer.

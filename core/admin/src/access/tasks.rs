@@ -180,7 +180,7 @@ impl AdminClient {
     }
 
     /// The running tasks and the last 200 ended ones, newest first. A tenant gets only those that
-    /// its tokens began. Below feature level 4 there are none.
+    /// its tokens began.
     ///
     /// # Errors
     /// No answer.

@@ -236,7 +236,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// [`ErrorCode::Exists`], [`ErrorCode::Invalid`], [`ErrorCode::NotFound`] for the tenant,
-    /// [`ErrorCode::QuotaExceeded`], [`ErrorCode::NeedsUpgrade`] below level 4, or no answer.
+    /// [`ErrorCode::QuotaExceeded`], or no answer.
     pub async fn create_token(&self, new: &NewToken) -> Result<CreatedToken, AdminError> {
         let secret = new_token_secret(&self.env);
         let token = self.write_token(new, &secret, false).await?;

@@ -429,9 +429,7 @@ impl AdminClient {
         }
         match self.find_bucket(&disk.name).await {
             Ok(bucket) => Ok(bucket.id == disk.id),
-            Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::NeedsUpgrade) => {
-                Ok(false)
-            }
+            Err(error) if error.code == ErrorCode::NotFound => Ok(false),
             Err(error) => Err(error),
         }
     }

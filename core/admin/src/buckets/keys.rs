@@ -7,7 +7,7 @@ use std::fmt;
 use hedgerow_env::Env;
 use hedgerow_protocol::{
     ACCESS_SECRET_BYTES, AccessKeyView, BucketReply, BucketRequest, Extensions, KeyLimits,
-    LEVEL_APPLICATIONS, WebTrust, check_access_key_name, check_imported_key,
+    WebTrust, check_access_key_name, check_imported_key,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -275,29 +275,10 @@ impl AdminClient {
         if let Some(id) = &spec.id {
             request.set_imported_id(id);
         }
-        let is_plain = request.extensions == Extensions::default();
-        let key = match self.write_access_key(request).await {
-            Err(error) if !is_plain => return Err(self.explain_key_refusal(error).await),
-            written => written?,
-        };
+        let key = self.write_access_key(request).await?;
         let secret = (spec.id.is_none() && spec.issuer.is_none()).then_some(secret);
         let warnings = self.key_warnings(&key).await;
         Ok(CreatedAccessKey::new(key, secret, warnings))
-    }
-
-    /// An older node objects to an imported secret's form, or to a field that it does not know.
-    async fn explain_key_refusal(&self, error: AdminError) -> AdminError {
-        if matches!(error.code, ErrorCode::Invalid | ErrorCode::NeedsUpgrade)
-            && let Ok(levels) = self.feature_levels().await
-            && levels.feature_level < LEVEL_APPLICATIONS
-        {
-            let text = format!(
-                "limited and imported keys need feature level {LEVEL_APPLICATIONS}: upgrade every \
-                 node, and run `hedgerow cluster upgrade`"
-            );
-            return AdminError::new(ErrorCode::NeedsUpgrade, text);
-        }
-        error
     }
 
     /// Creates an access key with a secret from [`new_access_secret`], replacing any other key of

@@ -1,4 +1,4 @@
-//! Reads a bucket's snapshot for a backup, and fills a bucket from one. Needs feature level 8.
+//! Reads a bucket's snapshot for a backup, and fills a bucket from one.
 //! A share is read and filled in the same way, as a bucket with one partition.
 
 use bytes::Bytes;
@@ -56,15 +56,10 @@ impl AdminClient {
     /// The shape of `disk`, if it is a bucket.
     ///
     /// # Errors
-    /// `NeedsUpgrade` for a bucket that the cluster cannot back up yet, or no answer.
+    /// A refusal, or no answer.
     pub async fn shape_for_backup(&self, disk: &Disk) -> Result<Option<BucketShape>, AdminError> {
         if !self.is_bucket(disk).await? {
             return Ok(None);
-        }
-        if self.feature_levels().await?.feature_level < hedgerow_protocol::LEVEL_SERVICES {
-            let text = "the backup of a bucket needs feature level 8: install the new version on \
-                        every node, then run `hedgerow cluster upgrade`";
-            return Err(AdminError::new(ErrorCode::NeedsUpgrade, text));
         }
         self.bucket_shape(&disk.name).await.map(Some)
     }

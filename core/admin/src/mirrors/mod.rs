@@ -1,4 +1,4 @@
-//! Requests on mirrors. Feature level 20.
+//! Requests on mirrors.
 //!
 //! Invariant: a change names the id and the revision that its caller saw, so it cannot reach a
 //! mirror whose role has changed since.

@@ -39,7 +39,7 @@ impl AdminClient {
     /// Creates a disk that is marked as incomplete. `work` is a word such as `import`.
     ///
     /// # Errors
-    /// As [`AdminClient::provision_disk`]. Below feature level 5 nothing is created.
+    /// As [`AdminClient::provision_disk`].
     pub async fn create_incomplete_disk(
         &self,
         spec: DiskSpec,
@@ -56,7 +56,7 @@ impl AdminClient {
     /// No stamp that it is given may have a writer id above `stamp_base`.
     ///
     /// # Errors
-    /// As [`AdminClient::create_bucket`]. Below feature level 8 nothing is created.
+    /// As [`AdminClient::create_bucket`].
     pub async fn create_incomplete_bucket(
         &self,
         spec: DiskSpec,
@@ -85,7 +85,6 @@ impl AdminClient {
         bucket: Option<(u16, u64)>,
     ) -> Result<IncompleteDisk, AdminError> {
         check_length(&spec.description)?;
-        self.check_snapshot_level().await?;
         let mark = format!("{INCOMPLETE_PREFIX}: its {work} is running or was interrupted");
         let description = std::mem::replace(&mut spec.description, mark);
         let protected = std::mem::take(&mut spec.protected);

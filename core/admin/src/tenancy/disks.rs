@@ -241,8 +241,7 @@ impl From<NodeHolding> for NodeCopies {
 
 impl AdminClient {
     /// Creates a disk with all its settings at once, and returns when clients can log in to it. A
-    /// repeat with the same `nonce` returns the disk made first. An owner, a class or a rule needs
-    /// feature level 4, and a share level 9.
+    /// repeat with the same `nonce` returns the disk made first.
     ///
     /// # Errors
     /// `Exists`, `Invalid` (also for an unknown tenant or class), `QuotaExceeded`, `Forbidden`,
@@ -285,8 +284,8 @@ impl AdminClient {
         self.change_disk_and_clustering(seen, change, None).await
     }
 
-    /// As [`AdminClient::change_disk`]. In the same step, `Some(true)` makes a block disk clustered,
-    /// which needs feature level 24. `Some(false)` only checks that the disk is not clustered.
+    /// As [`AdminClient::change_disk`]. In the same step, `Some(true)` makes a block disk clustered.
+    /// `Some(false)` only checks that the disk is not clustered.
     ///
     /// # Errors
     /// As [`AdminClient::change_disk`]. Also `InUse` while an NVMe host is connected, and `Invalid`

@@ -94,7 +94,7 @@ pub struct TenantChange {
     pub proxies: Option<Vec<String>>,
 }
 
-/// The settings of a tenant that need feature level 11; `None` keeps a setting.
+/// Further settings of a tenant; `None` keeps a setting.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct TenantOptions {

@@ -294,15 +294,6 @@ fn totals_leave_out_space_that_data_cannot_use() {
 }
 
 #[test]
-fn an_upgrade_that_is_not_finalised_gets_advice() {
-    check(
-        |report| report.feature_level = 1,
-        Health::Ok,
-        "`hedgerow cluster upgrade`",
-    );
-}
-
-#[test]
 fn only_plaintext_beyond_loopback_gets_a_warning() {
     let secured = |nodes: [(TlsMode, bool); 3]| {
         move |report: &mut ClusterReport| {

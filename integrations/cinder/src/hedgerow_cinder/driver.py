@@ -218,8 +218,7 @@ class HedgerowDriver(driver.ISCSIDriver):
         fields = _requested(volume.volume_type_id)
         if volume.multiattach:
             # Every portal then serves it, so its hosts fail over independently of each other.
-            with _reported("needs_upgrade"):
-                return self._create("/disks", volume, fields | {"clustered": True})
+            return self._create("/disks", volume, fields | {"clustered": True})
         return self._create("/disks", volume, fields)
 
     @_reported()
@@ -374,10 +373,7 @@ class HedgerowDriver(driver.ISCSIDriver):
             raise exception.InvalidInput(reason=f"the initiator {initiator!r} is not an iSCSI name")
         with coordination.COORDINATOR.get_lock(LOCK + volume.id):
             disk = self._api.request("GET", _path(volume))
-            paths: list[Json] = []
-            # Below feature level 10 the cluster has neither multipath nor clustered disks.
-            with _reported("needs_upgrade"):
-                paths = self._api.request("GET", f"{_path(volume)}/paths")["paths"]
+            paths = self._api.request("GET", f"{_path(volume)}/paths")["paths"]
             url = urlsplit(_choose_url(volume, disk, paths))
             self._admit(volume, disk, lambda admitted: admitted | {initiator})
         _, target, lun = url.path.split("/")
