@@ -21,7 +21,7 @@ use tokio::sync::{Notify, oneshot};
 
 use super::link::{Link, POLL_TIMEOUT};
 use super::missing_keys::KeyChecks;
-use super::replies::malformed_reply;
+use super::replies::{check_peer_level, malformed_reply};
 use super::{MirrorDriver, membership, round};
 use crate::control::AdminError;
 
@@ -250,6 +250,7 @@ impl PeerPoller {
         match reply {
             MirrorPulled::Unchanged if self.known.is_some() => {}
             MirrorPulled::List(list) if list.len() <= MIRRORS_MAX && list.iter().all(fits) => {
+                check_peer_level(&peer.name, &list)?;
                 let entries = list.into_iter().map(|mut summary| {
                     summary.error = summary.error.as_deref().map(printable);
                     let sent = std::mem::take(&mut summary.extensions);

@@ -2,7 +2,10 @@
 
 use std::ops::Range;
 
-use hedgerow_protocol::{DamagedBytes, MirrorPulled, RefusalKind};
+use hedgerow_protocol::{
+    DamagedBytes, MirrorPulled, MirrorSummary, OLDEST_SERVING_LEVEL, RefusalKind,
+    TAG_FOLLOWS_MEMBERS,
+};
 
 use crate::control::AdminError;
 
@@ -13,6 +16,19 @@ pub(crate) fn failed(text: impl Into<String>) -> AdminError {
 
 pub(crate) fn malformed_reply() -> AdminError {
     failed("the peer's reply is damaged, or does not fit the request")
+}
+
+/// Refuses the list of a `peer` that runs 1.0.0 at a preview's feature level. The handshake admits
+/// such a peer, but its summaries lack [`TAG_FOLLOWS_MEMBERS`].
+pub(super) fn check_peer_level(peer: &str, list: &[MirrorSummary]) -> Result<(), AdminError> {
+    if (list.iter()).all(|summary| summary.extensions.get(TAG_FOLLOWS_MEMBERS).is_some()) {
+        return Ok(());
+    }
+    let text = format!(
+        "peer {peer} is below feature level {OLDEST_SERVING_LEVEL}, which mirrors need on both \
+         sides: run `hedgerow cluster upgrade` there"
+    );
+    Err(AdminError::Refused(RefusalKind::NEEDS_UPGRADE, text))
 }
 
 /// The ranges in the answer to `MirrorPull::Unreadable`, which must ascend within those `asked` about.
@@ -42,4 +58,23 @@ pub(super) fn around(unreadable: &[DamagedBytes], ranges: &[Range<u64>]) -> Vec<
         .iter()
         .map(|it| DamagedBytes::around(unreadable, it.clone()));
     parts.flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_below_level_24_is_refused_with_the_advice_to_upgrade_it() {
+        let mut list = [MirrorSummary::default()];
+        let refusal = check_peer_level("far", &list).unwrap_err();
+        let text = refusal.text();
+        assert!(
+            text.starts_with("peer far is below feature level 24"),
+            "{text}"
+        );
+        // A mirror without a point has the field too, with no numbers.
+        list[0].extensions.set(TAG_FOLLOWS_MEMBERS, Vec::new());
+        assert!(check_peer_level("far", &list).is_ok());
+    }
 }
