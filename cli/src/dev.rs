@@ -631,16 +631,13 @@ async fn make_disk(node: &Node, size_bytes: u64) -> anyhow::Result<Endpoints> {
                 }
             }
             AdminReply::Refused(_) => {
-                let request = AdminRequest::CreateDisk {
-                    nonce,
-                    name: DISK.into(),
-                    size_bytes,
-                    policy: Policy {
-                        block_size: BLOCK_SIZE,
-                        ..Policy::default()
-                    },
-                    description: "A demo disk, made by hedgerow dev".into(),
+                let policy = Policy {
+                    block_size: BLOCK_SIZE,
+                    ..Policy::default()
                 };
+                let description = "A demo disk, made by hedgerow dev".into();
+                let request =
+                    AdminRequest::create_disk(nonce, DISK.into(), size_bytes, &policy, description);
                 if let AdminReply::Refused(text) = node.admin(request).await {
                     bail!("disk {DISK}: {text}");
                 }

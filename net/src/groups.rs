@@ -24,9 +24,9 @@ use std::time::Duration;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Backoff, BoxFuture, Env, GroupId, Instant, NodeId};
 use hedgerow_protocol::{
-    GroupBody, GroupMember, GroupReply, GroupRequest, MemberId, ROOT_GROUP, RootAnswer,
-    RootCommand, RootOutcome, RootQuery, RootRefusal, RootReply, RootRequest, ShardCommand,
-    ShardOutcome, ShardReply, ShardRequest, decode,
+    GroupBody, GroupMember, GroupReply, GroupRequest, LEVEL_SAFE_DEFAULTS, MemberId, ROOT_GROUP,
+    RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, RootReply, RootRequest,
+    ShardCommand, ShardOutcome, ShardReply, ShardRequest, decode,
 };
 
 use crate::{CallError, CallOptions, Directory, Lane, Peer, RefusalCode, Rpc};
@@ -168,9 +168,9 @@ impl GroupClient {
             .root(RootRequest::Propose(vec![command]), timeout)
             .await?
         {
-            // The answer to the fallback: the leader is too old for the command.
-            RootReply::Answer(RootAnswer::Cluster(_)) if needed > 1 => {
-                let committed = 1;
+            // The answer to the fallback: the leader runs 1.0.0, which lacks the command.
+            RootReply::Answer(RootAnswer::Cluster(_)) if needed >= LEVEL_SAFE_DEFAULTS => {
+                let committed = LEVEL_SAFE_DEFAULTS - 1;
                 Ok(RootOutcome::Refused(RootRefusal::FeatureLevel {
                     needed,
                     committed,

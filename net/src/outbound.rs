@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, Instant, event};
-use hedgerow_protocol::{LEVEL_FAN_OUT, SERVICE_HBLOCK, protocol_version_of};
+use hedgerow_protocol::SERVICE_HBLOCK;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::budget::Account;
@@ -31,10 +31,9 @@ const UNUSED_LIMIT: Duration = Duration::from_secs(2);
 /// From this size on, the digests of blobs are their only check on the way.
 const BLOB_REQUEST_BYTES_MIN: usize = 64 << 10;
 
-fn kind_of(service: ServiceId, request: &Message, version: u16) -> Kind {
-    let is_of_blobs = service.0 == SERVICE_HBLOCK
-        && request.payload.len() >= BLOB_REQUEST_BYTES_MIN
-        && version >= protocol_version_of(LEVEL_FAN_OUT);
+fn kind_of(service: ServiceId, request: &Message) -> Kind {
+    let is_of_blobs =
+        service.0 == SERVICE_HBLOCK && request.payload.len() >= BLOB_REQUEST_BYTES_MIN;
     match is_of_blobs {
         true => Kind::BlobRequest,
         false => Kind::Request,
@@ -127,7 +126,7 @@ impl Outbound {
         let (sender, receiver) = oneshot::channel();
         let id = self.table().begin(sender).map_err(|_| ended())?;
         ticket.begun = Some((Arc::clone(link), Arc::clone(self), id));
-        let kind = kind_of(service, &request, version);
+        let kind = kind_of(service, &request);
         let mut header = Header::bare(kind, link.agreement.session, id);
         header.service = service;
         header.class = options.class;

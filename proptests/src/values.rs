@@ -110,9 +110,23 @@ impl Source for Words<'_> {
     }
 
     fn variant(&mut self, _name: &'static str, variants: &'static [&'static str]) -> u32 {
-        let count = u64::try_from(variants.len()).expect("usize fits 64 bits");
-        u32::try_from(self.below(count)).expect("few variants")
+        let usable = usable(variants);
+        let count = u64::try_from(usable.len()).expect("usize fits 64 bits");
+        usable[usize::try_from(self.below(count)).expect("few variants")]
     }
+}
+
+/// The positions of the variants that have values: all but the placeholders, such as `Removed3`.
+fn usable(variants: &[&str]) -> Vec<u32> {
+    let is_placeholder = |at: u32, name: &str| {
+        name.strip_prefix("Removed")
+            .and_then(|rest| rest.parse().ok())
+            == Some(at)
+    };
+    (0..)
+        .zip(variants)
+        .filter_map(|(at, name)| (!is_placeholder(at, name)).then_some(at))
+        .collect()
 }
 
 /// Makes values one after the other until every variant of every enum below them came up. Numbers
@@ -121,7 +135,7 @@ impl Source for Words<'_> {
 pub struct Exemplars {
     fields: u32,
     open: Vec<(&'static str, u32)>,
-    variants: BTreeMap<&'static str, u32>,
+    variants: BTreeMap<&'static str, Vec<u32>>,
     seen: BTreeSet<(&'static str, u32)>,
     /// Enums met below a variant.
     below: BTreeMap<(&'static str, u32), BTreeSet<&'static str>>,
@@ -152,8 +166,8 @@ impl Exemplars {
     }
 
     fn has_unseen(&self, name: &'static str) -> bool {
-        let count = self.variants.get(name).copied().unwrap_or(0);
-        (0..count).any(|variant| !self.seen.contains(&(name, variant)))
+        let mut variants = self.variants.get(name).into_iter().flatten();
+        variants.any(|variant| !self.seen.contains(&(name, *variant)))
     }
 
     fn leads_on(&self, name: &'static str, variant: u32) -> bool {
@@ -186,13 +200,15 @@ impl Source for Exemplars {
     }
 
     fn variant(&mut self, name: &'static str, variants: &'static [&'static str]) -> u32 {
-        let count = u32::try_from(variants.len()).expect("few variants");
-        self.variants.insert(name, count);
+        self.variants
+            .entry(name)
+            .or_insert_with(|| usable(variants));
         for outer in &self.open {
             self.below.entry(*outer).or_default().insert(name);
         }
-        let open = (0..count).find(|variant| self.leads_on(name, *variant));
-        let variant = open.unwrap_or(0);
+        let usable = &self.variants[name];
+        let open = usable.iter().find(|variant| self.leads_on(name, **variant));
+        let variant = *open.unwrap_or(&usable[0]);
         self.seen.insert((name, variant));
         self.open.push((name, variant));
         variant

@@ -17,7 +17,7 @@ use hedgerow_protocol::{
 use crate::background::{Direction, Step};
 use crate::context::Context;
 use crate::local::LocalStore;
-use crate::ports::{BlobStore, Destination, MemberFault};
+use crate::ports::{BlobStore, Destination};
 use crate::verify::verify_blob;
 
 /// Reads of one step that are in flight at a time: small blobs are bound by latency.
@@ -123,22 +123,17 @@ impl<'a> Fetch<'a> {
             source,
             answered: true,
         };
-        let call = |request| {
-            let (to, timeout) = (Destination::Store(store), self.context.config.fetch_timeout);
-            let members = &self.context.members;
-            members.call(to, request, Bytes::new(), timeout)
-        };
+        let (to, timeout) = (Destination::Store(store), self.context.config.fetch_timeout);
         let many = HBlockRequest::FetchMany {
             store,
             names: names.to_vec(),
             urgent: self.urgent,
         };
-        let mut answer = call(many).await;
-        let is_old = matches!(answer, Err(MemberFault::TooOld));
-        if is_old {
-            let name = names[0];
-            answer = call(HBlockRequest::Fetch { store, name }).await;
-        }
+        let answer = self
+            .context
+            .members
+            .call(to, many, Bytes::new(), timeout)
+            .await;
         asking.answered = answer.is_ok();
         self.met_busy_source |= matches!(
             answer,
@@ -146,12 +141,6 @@ impl<'a> Fetch<'a> {
         );
         let (headers, payload) = match answer {
             Ok((HBlockReply::Blobs(headers), payload)) => (headers, payload),
-            Ok((HBlockReply::Blob(header), payload)) => (vec![Some(header)], payload),
-            Ok((HBlockReply::Refused(HBlockRefusal::Missing | HBlockRefusal::Damaged), _))
-                if is_old =>
-            {
-                return Some(vec![None]);
-            }
             failed => {
                 let reply = failed.map(|(reply, _)| reply);
                 event!(env, Debug, "hblock", "fetch from {source}: {reply:?}");

@@ -274,9 +274,6 @@ pub enum MemberFault {
     /// It may have acted.
     #[error("outcome unknown: {0}")]
     Unknown(String),
-    /// Nothing was sent: the member's version does not know the request.
-    #[error("the member is too old for the request")]
-    TooOld,
 }
 
 /// The HBlocks of other nodes.

@@ -129,7 +129,6 @@ impl Front {
                 self.read(store, name, units, &payload).await
             }
             HBlockRequest::ReadMany { store, blobs } => self.read_many(store, blobs, by).await,
-            HBlockRequest::Fetch { store, name } => self.fetch(store, name, by).await,
             HBlockRequest::FetchMany {
                 store,
                 names,
@@ -261,16 +260,6 @@ impl Front {
         let local = self.local(store)?;
         let held = local.acknowledge(container, epoch, names).await?;
         Ok((HBlockReply::Held(held), Bytes::new()))
-    }
-
-    async fn fetch(&self, store: StoreId, name: BlobName, deadline: Instant) -> Answer {
-        let local = self.local(store)?;
-        let (_, bytes) = fetch::first_step(local.store().as_ref(), &[name]).await;
-        let _step = fetch::wait_for_turn(&self.context, bytes, false, deadline).await?;
-        let _room = self.context.read_room(bytes).await?;
-        let _permit = self.read_permit().await?;
-        let (header, payload) = local.read_blob(name).await?;
-        Ok((HBlockReply::Blob(header), payload))
     }
 
     async fn fetch_many(

@@ -419,10 +419,17 @@ pub(crate) struct FakeNetwork {
     /// Blobs asked for.
     fetches: Mutex<u64>,
     fetch_requests: Mutex<u64>,
-    /// Stores that do not know requests of protocol version 5.
-    old: Mutex<BTreeSet<StoreId>>,
     /// Stores whose next payload arrives with other bytes.
     pub(crate) garbled: Mutex<BTreeSet<StoreId>>,
+}
+
+/// A background fetch of one blob.
+pub(crate) fn fetch_one(store: u64, name: BlobName) -> HBlockRequest {
+    HBlockRequest::FetchMany {
+        store: StoreId(store),
+        names: vec![name],
+        urgent: false,
+    }
 }
 
 impl FakeNetwork {
@@ -432,10 +439,6 @@ impl FakeNetwork {
 
     pub(crate) fn heal(&self, store: StoreId) {
         self.cut.lock().unwrap().remove(&store);
-    }
-
-    pub(crate) fn make_old(&self, store: StoreId) {
-        self.old.lock().unwrap().insert(store);
     }
 
     pub(crate) fn fetch_requests(&self) -> u64 {
@@ -464,11 +467,7 @@ impl Members for MembersHandle {
             Destination::Store(store) => store,
         };
         Box::pin(async move {
-            if request.since_version() > 1 && network.old.lock().unwrap().contains(&store) {
-                return Err(MemberFault::TooOld);
-            }
             let fetched = match &request {
-                HBlockRequest::Fetch { .. } => 1,
                 HBlockRequest::FetchMany { names, .. } => u64::try_from(names.len()).unwrap(),
                 _ => 0,
             };

@@ -124,14 +124,6 @@ impl NodeService {
             }
             NodeRequest::Describe => self.describe(),
             NodeRequest::Claim { cluster, root, .. } => self.claim(cluster, root).await,
-            NodeRequest::Table { known } => NodeReply::Table(self.directory.newer_table(known)),
-            NodeRequest::Topology { known } => {
-                NodeReply::Topology(self.directory.newer_topology(known))
-            }
-            NodeRequest::News { table, topology } => NodeReply::News {
-                table: self.directory.newer_table(table),
-                topology: self.directory.newer_topology(topology),
-            },
             NodeRequest::Updates {
                 table,
                 topology,

@@ -489,7 +489,6 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
         } => query::look_up(view, index, container, &layers, first_block, blocks),
         ShardRequest::Names { store: _, names } => query::names(view, &names),
         ShardRequest::LiveGrains(names) => query::trimmed(view, &names),
-        ShardRequest::Containers { .. } => Ok(ask_by_pages()),
         ShardRequest::ContainersAfter {
             family,
             disk,
@@ -545,11 +544,6 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
         | ShardRequest::Heat(_)
         | ShardRequest::Pull { .. } => unreachable!("answered before"),
     }
-}
-
-fn ask_by_pages() -> ShardReply {
-    let reason = "ask for the containers of a disk page by page".into();
-    ShardReply::Refused(ShardRefusal::Malformed { reason })
 }
 
 /// Runs `ask` on the local state as it is: for the drivers of a leader, whose proposals are

@@ -5,26 +5,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
 use crate::{
-    ClusterReport, DiskRecord, DiskReport, Extensions, LevelReport, NodeRecord, Policy,
-    RefusalKind, ShardRange, encode,
+    ClusterReport, DiskRecord, DiskReport, Extensions, LevelReport, NodeRecord, RefusalKind,
+    ShardRange, encode,
 };
 
 /// A request of an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminRequest {
-    /// Create a disk. The nonce makes a retry harmless.
-    CreateDisk {
-        /// Drawn by the requester.
-        nonce: u64,
-        /// Its name.
-        name: String,
-        /// Its size in bytes.
-        size_bytes: u64,
-        /// Its policy.
-        policy: Policy,
-        /// For people.
-        description: String,
-    },
+    /// Was `CreateDisk`.
+    Removed0(crate::Removed),
     /// All disks.
     ListDisks,
     /// One disk.
@@ -32,18 +21,10 @@ pub enum AdminRequest {
         /// Its name.
         name: String,
     },
-    /// Set a disk's size.
-    ResizeDisk {
-        /// Its name.
-        name: String,
-        /// The new size in bytes.
-        size_bytes: u64,
-    },
-    /// Delete a disk.
-    DeleteDisk {
-        /// Its name.
-        name: String,
-    },
+    /// Was `ResizeDisk`.
+    Removed3(crate::Removed),
+    /// Was `DeleteDisk`.
+    Removed4(crate::Removed),
     /// The state of the cluster.
     Status,
     /// Set the size of a disk that is still as the requester saw it. Repeated, it is answered as done,
@@ -64,8 +45,8 @@ pub enum AdminRequest {
         /// The disk.
         disk: VirtualDiskId,
     },
-    /// The state of the cluster, with who did not answer and where the shards are.
-    StatusInFull,
+    /// Was `StatusInFull`.
+    Removed8(crate::Removed),
     /// Move the data off a node, or take that back.
     SetDraining {
         /// Its name, or its number in hexadecimal.
@@ -85,29 +66,14 @@ pub enum AdminRequest {
         epoch: MapEpoch,
     },
     /// Any other request, to be refused with [`AdminReply::RefusedWithCode`] instead of
-    /// [`AdminReply::Refused`]. This and all later requests need protocol version 4.
+    /// [`AdminReply::Refused`].
     WithErrorCodes {
         /// The request, encoded: a recursive type would let a peer overflow the decoder's stack.
         #[serde(with = "crate::codec::byte_string")]
         request: Vec<u8>,
     },
-    /// As [`AdminRequest::CreateDisk`], with options; answered [`AdminReply::DiskReport`].
-    CreateDiskWithOptions {
-        /// Drawn by the requester; makes a retry idempotent.
-        nonce: u64,
-        /// Its name.
-        name: String,
-        /// Its size in bytes.
-        size_bytes: u64,
-        /// Its policy.
-        policy: Policy,
-        /// For people.
-        description: String,
-        /// Whether it refuses deletion and shrinking. Needs feature level 2.
-        protected: bool,
-        /// Later fields; none is defined.
-        extensions: Extensions,
-    },
+    /// Was `CreateDiskWithOptions`.
+    Removed14(crate::Removed),
     /// One disk with its options, usage and clients.
     ReportDisk {
         /// Its name.
@@ -146,24 +112,9 @@ pub enum AdminRequest {
     },
     /// Change a disk's policy; answered [`AdminReply::DiskReport`].
     SetPolicy(crate::SetPolicy),
-    /// As [`AdminRequest::CreateDiskWithOptions`], for a disk that stays within named data centres.
-    CreateDiskInDataCentres {
-        /// Drawn by the requester; makes a retry idempotent.
-        nonce: u64,
-        /// Its name.
-        name: String,
-        /// Its size in bytes.
-        size_bytes: u64,
-        /// Its policy.
-        policy: Policy,
-        /// For people.
-        description: String,
-        /// Whether it refuses deletion and shrinking.
-        protected: bool,
-        /// The data centres: exactly one for a rack-aware disk.
-        data_centres: Vec<String>,
-    },
-    /// As [`AdminRequest::ReportCluster`], with the state of the copies. Since protocol version 5.
+    /// Was `CreateDiskInDataCentres`.
+    Removed23(crate::Removed),
+    /// As [`AdminRequest::ReportCluster`], with the state of the copies.
     ReportHealth,
     /// The settings of the cluster.
     ReportSettings,
@@ -195,41 +146,41 @@ pub enum AdminRequest {
         /// Only check that it could be removed.
         check_only: bool,
     },
-    /// Start or report a scrub; answered [`AdminReply::Scrub`]. Since protocol version 5.
+    /// Start or report a scrub; answered [`AdminReply::Scrub`].
     Scrub {
         /// What to do.
         action: crate::ScrubAction,
         /// A node's name, or its id in hexadecimal; `None` for every node that stores data.
         node: Option<String>,
     },
-    /// Tokens, tasks and the audit log. Since protocol version 6.
+    /// Tokens, tasks and the audit log.
     Access(crate::AccessRequest),
-    /// Tenants, classes, access rules and pages of disks. Since protocol version 6.
+    /// Tenants, classes, access rules and pages of disks.
     Tenancy(crate::TenancyRequest),
-    /// Certificates and join tokens. Since protocol version 6.
+    /// Certificates and join tokens.
     Pki(crate::PkiRequest),
-    /// Live rates and slow requests. Since protocol version 6.
+    /// Live rates and slow requests.
     Metrics(crate::MetricsRequest),
-    /// The webhook for alerts. Since protocol version 6.
+    /// The webhook for alerts.
     Alerts(crate::AlertsRequest),
-    /// Snapshots, clones and the contents of disks. Since protocol version 7.
+    /// Snapshots, clones and the contents of disks.
     Snapshots(crate::SnapshotRequest),
-    /// Backup targets and their tasks. Since protocol version 7.
+    /// Backup targets and their tasks.
     Backup(crate::BackupRequest),
-    /// Buckets and access keys. Since protocol version 8.
+    /// Buckets and access keys.
     Buckets(crate::BucketRequest),
-    /// What thin provisioning, deduplication and compression save. Since protocol version 10.
+    /// What thin provisioning, deduplication and compression save.
     ReportSavings {
         /// The name of a disk; `None` for the whole cluster.
         disk: Option<String>,
     },
-    /// Master keys, and the keys of backups. Since protocol version 10.
+    /// Master keys, and the keys of backups.
     Kms(crate::KmsRequest),
-    /// Pairs of proxies. Since protocol version 12.
+    /// Pairs of proxies.
     Pairs(crate::PairRequest),
-    /// A disk's paths and reservations. Since protocol version 12.
+    /// A disk's paths and reservations.
     Paths(crate::PathRequest),
-    /// Add, drain or remove a pool; answered [`AdminReply::Done`]. Since protocol version 15.
+    /// Add, drain or remove a pool; answered [`AdminReply::Done`].
     ChangePool {
         /// Its node's name or id.
         node: String,
@@ -238,28 +189,28 @@ pub enum AdminRequest {
         /// What to do.
         change: crate::PoolChange,
     },
-    /// Recovery from a lost majority, and dumps of the metadata. Since protocol version 16.
+    /// Recovery from a lost majority, and dumps of the metadata.
     Recovery(Box<crate::RecoveryRequest>),
-    /// Data without a copy. Since protocol version 16.
+    /// Data without a copy.
     Damage(Box<crate::DamageRequest>),
-    /// Scheduled backups. Since protocol version 16.
+    /// Scheduled backups.
     BackupSchedules(Box<crate::BackupScheduleRequest>),
-    /// History, inspection and mail. Since protocol version 18.
+    /// History, inspection and mail.
     Monitoring(Box<crate::MonitoringRequest>),
-    /// The locks of the share of this name. Protocol version 19.
+    /// The locks of the share of this name.
     ShareLocks(String),
-    /// Lists, changes or compares mirrors. Protocol version 23.
+    /// Lists, changes or compares mirrors.
     Mirrors(Box<crate::MirrorRequest>),
-    /// Lists, pairs, changes or removes other clusters. Protocol version 23.
+    /// Lists, pairs, changes or removes other clusters.
     Peers(Box<crate::PeerRequest>),
-    /// The drives of the nodes, with their health. Protocol version 26.
+    /// The drives of the nodes, with their health.
     ReportDrives {
         /// A node's name or id; `None` for every node.
         node: Option<String>,
     },
-    /// The history and the silences of alerts. Protocol version 26.
+    /// The history and the silences of alerts.
     AlertLog(Box<crate::AlertLogRequest>),
-    /// Renames a disk or share; answered [`AdminReply::DiskReport`]. Protocol version 26.
+    /// Renames a disk or share; answered [`AdminReply::DiskReport`].
     RenameDisk {
         /// The disk.
         disk: VirtualDiskId,
@@ -284,75 +235,56 @@ pub enum AdminRequest {
 }
 
 impl AdminRequest {
-    /// The protocol version that brought this request: older nodes cannot decode it.
+    /// The lowest supported protocol version that can decode this request.
     #[must_use]
     pub const fn since_version(&self) -> u16 {
         match self {
-            Self::CreateDisk { .. }
-            | Self::ListDisks
-            | Self::ShowDisk { .. }
-            | Self::ResizeDisk { .. }
-            | Self::DeleteDisk { .. }
-            | Self::Status
-            | Self::ResizeSeenDisk { .. }
-            | Self::DeleteDiskById { .. }
-            | Self::StatusInFull
-            | Self::SetDraining { .. }
-            | Self::ListShards
-            | Self::ShowSplit
-            | Self::SplitShard { .. } => 1,
-            Self::WithErrorCodes { .. }
-            | Self::CreateDiskWithOptions { .. }
-            | Self::ReportDisk { .. }
-            | Self::ReportDisks
-            | Self::ReportCluster
-            | Self::SetDiskOptions { .. }
-            | Self::AdmitClients { .. }
-            | Self::ReportLevels
-            | Self::Finalise { .. } => 4,
-            Self::SetPolicy(_) | Self::CreateDiskInDataCentres { .. } | Self::Scrub { .. } => 5,
-            Self::ReportHealth | Self::ReportSettings | Self::SetSettings { .. } => 5,
-            Self::Paths(crate::PathRequest::RankedPorts(_)) => 27,
-            Self::Pairs(_) | Self::Paths(_) => 12,
-            Self::ReportSavings { .. } => 10,
-            Self::ChangePool { .. } => 15,
             Self::BackupSchedules(request) => request.since_version(),
-            Self::Recovery(_) => 16,
-            Self::Damage(request) => request.since_version(),
-            Self::Monitoring(_) => 18,
-            Self::Mirrors(request) => request.since_version(),
-            Self::Peers(_) => 23,
-            Self::Conditional { .. } | Self::Trash(_) => 28,
-            Self::ReportDrives { .. } | Self::AlertLog(_) | Self::RenameDisk { .. } => 26,
-            Self::ReportRefusedHosts | Self::Kms(crate::KmsRequest::ReadKeyFile) => 28,
-            Self::ShareLocks(_) | Self::Backup(crate::BackupRequest::CheckTarget(_)) => 19,
-            Self::Kms(
-                crate::KmsRequest::OpenDiskBackupKey { .. }
-                | crate::KmsRequest::CheckBackupKey { .. },
-            ) => 19,
-            Self::ReportNode { .. } | Self::SetMaintenance { .. } | Self::RemoveNode { .. } => 5,
-            Self::Pki(
-                crate::PkiRequest::CreateHostCertificate { .. }
-                | crate::PkiRequest::ListHostCertificates
-                | crate::PkiRequest::RevokeHostCertificate { .. },
-            ) => 27,
-            Self::Access(
+            Self::Damage(request)
+                if matches!(**request, crate::DamageRequest::CorruptRanges { .. }) =>
+            {
+                28
+            }
+            Self::Conditional { .. }
+            | Self::Trash(_)
+            | Self::ReportRefusedHosts
+            | Self::Kms(crate::KmsRequest::ReadKeyFile)
+            | Self::Access(
                 crate::AccessRequest::ListSuspended | crate::AccessRequest::Confirm(_),
-            ) => 28,
-            Self::Access(_)
-            | Self::Tenancy(_)
-            | Self::Pki(_)
-            | Self::Metrics(_)
-            | Self::Alerts(_) => 6,
-            Self::Snapshots(request) => request.since_version(),
-            Self::Backup(_) => 7,
-            Self::Kms(_) | Self::Buckets(crate::BucketRequest::Transfer(_)) => 10,
-            Self::Buckets(
-                crate::BucketRequest::ShowConfig { .. }
-                | crate::BucketRequest::Configure { .. }
-                | crate::BucketRequest::Destinations(_),
-            ) => 25,
-            Self::Buckets(_) => 8,
+            )
+            | Self::Snapshots(crate::SnapshotRequest::RevertDisk { .. }) => 28,
+            _ => crate::OLDEST_PROTOCOL_VERSION,
+        }
+    }
+
+    /// Creates a disk that has no owner, class or rule. With too few nodes the answer is
+    /// [`AdminReply::TryAgain`].
+    #[must_use]
+    pub fn create_disk(
+        nonce: u64,
+        name: String,
+        size_bytes: u64,
+        policy: &crate::Policy,
+        description: String,
+    ) -> Self {
+        let mut edit = crate::DiskEdit::of_new_disk(policy, description, false, Vec::new());
+        edit.await_nodes();
+        Self::Tenancy(crate::TenancyRequest::CreateDisk {
+            nonce,
+            name,
+            size_bytes,
+            edit: Box::new(edit),
+        })
+    }
+
+    /// Resizes a disk that is still as it was `seen`.
+    #[must_use]
+    pub const fn resize_disk(seen: &DiskRecord, size_bytes: u64) -> Self {
+        Self::ResizeSeenDisk {
+            disk: seen.disk,
+            from_bytes: seen.size_bytes,
+            generation: seen.generation,
+            size_bytes,
         }
     }
 
@@ -403,7 +335,6 @@ impl AdminRequest {
                 }
                 | Self::ShowDisk { .. }
                 | Self::Status
-                | Self::StatusInFull
                 | Self::ListShards
                 | Self::ShowSplit
                 | Self::Pairs(crate::PairRequest::List)
@@ -534,8 +465,8 @@ pub enum AdminReply {
     /// It has taken effect and something is still to be done, which this node is doing: ask it the
     /// same again to hear of the end.
     Working(String),
-    /// To `StatusInFull`.
-    StatusInFull(FullStatus),
+    /// Was `StatusInFull`.
+    Removed8(crate::Removed),
     /// To `ListShards`.
     Shards(ShardList),
     /// To `SplitShard`: it is under way.
@@ -549,7 +480,7 @@ pub enum AdminReply {
         /// Why, for people.
         message: String,
     },
-    /// To `ReportDisk`, `CreateDiskWithOptions`, `SetDiskOptions` and `AdmitClients`.
+    /// To `ReportDisk`, `SetDiskOptions` and `AdmitClients`.
     DiskReport(Box<DiskReport>),
     /// To `ReportDisks`, by name.
     DiskReports(Vec<DiskReport>),

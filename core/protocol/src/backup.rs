@@ -125,7 +125,7 @@ pub enum BackupRequest {
         message: String,
     },
     /// Have every proxy node try a target that is not added yet; answered
-    /// [`BackupReply::Warnings`]. One may create its repository. RPC version 19.
+    /// [`BackupReply::Warnings`]. One may create its repository.
     CheckTarget(Box<BackupTargetRecord>),
 }
 

@@ -369,7 +369,7 @@ pub enum BackupOutcome {
     },
 }
 
-/// A request on scheduled backups. Since protocol version 16.
+/// A request on scheduled backups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupScheduleRequest {
     /// The schedules and the jobs, or only the job of one disk; answered [`BackupScheduleReply::Listed`].
@@ -416,7 +416,7 @@ impl BackupScheduleRequest {
             | Self::ToCheck(_)
             | Self::Checked { .. }
             | Self::FoundRepository(_) => 28,
-            _ => 16,
+            _ => crate::OLDEST_PROTOCOL_VERSION,
         }
     }
 }

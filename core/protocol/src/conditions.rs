@@ -1,4 +1,4 @@
-//! Conditions: what makes hosts wait or fail, as the node that meets it reports it. RPC version 13.
+//! Conditions: what makes hosts wait or fail, as the node that meets it reports it.
 //!
 //! Invariant: conditions are never stored, and reach clients only in fields that older ones ignore.
 //! Does not: decide when a failure has lasted long enough (each node does), or word the cure

@@ -143,19 +143,6 @@ pub enum DamageQuery {
 }
 
 impl DamageQuery {
-    /// The protocol version that brought it.
-    #[must_use]
-    pub const fn since_version(&self) -> u16 {
-        match self {
-            Self::Extents { .. }
-            | Self::Among { .. }
-            | Self::Containers { .. }
-            | Self::ExtentsWithUnrepairable { .. } => 16,
-            Self::ExtentsWithCorrupt { .. } | Self::Blob(_) | Self::Log(_) | Self::Rewrite(_) => 27,
-            Self::Zeroed(_) | Self::Readers(_) => 28,
-        }
-    }
-
     /// The container whose shard has to answer, if it is about one.
     #[must_use]
     pub const fn container(&self) -> Option<ContainerId> {
@@ -337,18 +324,6 @@ pub enum DamageRequest {
         /// Where to go on.
         cursor: DamageCursor,
     },
-}
-
-impl DamageRequest {
-    /// The protocol version that brought it.
-    #[must_use]
-    pub const fn since_version(&self) -> u16 {
-        match self {
-            Self::Ranges { .. } | Self::Rows { .. } | Self::Accept { .. } => 16,
-            Self::AcceptCorrupt { .. } | Self::Dismiss { .. } => 27,
-            Self::CorruptRanges { .. } => 28,
-        }
-    }
 }
 
 /// The answer to a [`DamageRequest`].

@@ -1,4 +1,4 @@
-//! The drives of a node's machine, and their SMART health. RPC version 26.
+//! The drives of a node's machine, and their SMART health.
 //!
 //! Invariant: a drive is [`SmartVerdict::Passed`] only by a recent reading.
 //! Does not: escape text. A drive chooses its own model and serial number.

@@ -124,13 +124,8 @@ pub enum HBlockRequest {
         /// Which units.
         units: Vec<u16>,
     },
-    /// Fetch a whole blob (catch-up, repair).
-    Fetch {
-        /// The store at this node.
-        store: StoreId,
-        /// The blob.
-        name: BlobName,
-    },
+    /// Was `Fetch`.
+    Removed4(crate::Removed),
     /// A reader found this copy damaged: verify it, and fetch it again when it is.
     Suspect {
         /// The store at this node.
@@ -146,7 +141,7 @@ pub enum HBlockRequest {
         /// The store.
         store: StoreId,
     },
-    /// Fetch several whole blobs; answered [`HBlockReply::Blobs`]. Since protocol version 5.
+    /// Fetch several whole blobs; answered [`HBlockReply::Blobs`].
     FetchMany {
         /// The store at this node.
         store: StoreId,
@@ -155,11 +150,10 @@ pub enum HBlockRequest {
         /// They complete recent client writes, so the read does not yield to clients.
         urgent: bool,
     },
-    /// The first step in the recovery of staged writes; answered [`HBlockReply::Sealed`]. Since
-    /// protocol version 9.
+    /// The first step in the recovery of staged writes; answered [`HBlockReply::Sealed`].
     Seal(crate::Seal),
     /// From a proxy to each member: as [`HBlockRequest::Store`], for blobs of any containers; answered
-    /// [`HBlockReply::StoredMany`]. Payload: theirs, in order. Since protocol version 15.
+    /// [`HBlockReply::StoredMany`]. Payload: theirs, in order.
     StoreMany {
         /// The store at this node.
         store: StoreId,
@@ -174,29 +168,13 @@ pub enum HBlockRequest {
         /// The blob.
         blob: BlobToStore,
     },
-    /// As [`HBlockRequest::Read`], for several blobs; answered [`HBlockReply::UnitsOfMany`]. Since
-    /// protocol version 27.
+    /// As [`HBlockRequest::Read`], for several blobs; answered [`HBlockReply::UnitsOfMany`].
     ReadMany {
         /// The store at this node.
         store: StoreId,
         /// 1 to [`READ_BLOBS_MAX`] blobs.
         blobs: Vec<BlobToRead>,
     },
-}
-
-impl HBlockRequest {
-    /// The protocol version that brought this request: older nodes cannot decode it.
-    #[must_use]
-    pub const fn since_version(&self) -> u16 {
-        match self {
-            Self::FetchMany { .. } => 5,
-            Self::Seal(_) => 9,
-            Self::StoreMany { .. } => 15,
-            Self::StoreInReserve { .. } => 20,
-            Self::ReadMany { .. } => 27,
-            _ => 1,
-        }
-    }
 }
 
 /// The answer of an HBlock.
@@ -213,8 +191,8 @@ pub enum HBlockReply {
     Held(Vec<BlobName>),
     /// The units that were asked for; their stored bytes follow one another in the payload.
     Units(Vec<UnitRecord>),
-    /// The whole blob; payload: its units.
-    Blob(BlobHeader),
+    /// Was `Blob`.
+    Removed4(crate::Removed),
     /// Understood.
     Done,
     /// Refused.

@@ -45,7 +45,7 @@ pub enum KmsRequest {
         backup: String,
     },
     /// Unwrap the key of a disk's backup, if `proof` shows it to be one; answered
-    /// [`KmsReply::BackupKey`]. RPC version 19.
+    /// [`KmsReply::BackupKey`].
     OpenDiskBackupKey {
         /// The key.
         key: WrappedBackupKey,
@@ -56,7 +56,7 @@ pub enum KmsRequest {
         /// Also wrap it under the current master key, for a new backup.
         rewrap: bool,
     },
-    /// Check that a key in a backup can be unwrapped; answered [`KmsReply::KeyOpens`]. RPC version 19.
+    /// Check that a key in a backup can be unwrapped; answered [`KmsReply::KeyOpens`].
     CheckBackupKey {
         /// The key.
         key: WrappedBackupKey,

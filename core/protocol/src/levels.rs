@@ -1,7 +1,7 @@
 //! The feature level of every command, and the protocol version of every request to a group.
 //!
-//! Invariant: no match here has a wildcard, so a new command or request does not compile until it
-//! names its level (docs/format/levels.md).
+//! Invariant: no match on commands has a wildcard, so a new command does not compile until it names
+//! its level (docs/format/levels.md).
 
 use crate::{GroupBody, RootCommand, RootQuery, RootRequest, ShardCommand, ShardRequest};
 use crate::{PolicyChange, SnapshotCommand, TenancyCommand};
@@ -111,35 +111,15 @@ pub const LEVEL_HOST_LOGINS: u16 = 24;
 /// The feature level from which a cluster with no option set admits nobody.
 pub const LEVEL_SAFE_DEFAULTS: u16 = 25;
 
-/// The protocol version that a build speaks at least if it knows `feature_level`.
+/// The protocol version of 1.0.0, the oldest that this build speaks.
+pub const OLDEST_PROTOCOL_VERSION: u16 = 27;
+
+/// The lowest supported protocol version that knows `feature_level`.
 #[must_use]
 pub const fn protocol_version_of(feature_level: u16) -> u16 {
     match feature_level {
-        0 | 1 => 1,
-        2 => 4,
-        3 => 5,
-        4 => 6,
-        5 => 7,
-        6 => 8,
-        7 => 9,
-        8 => 10,
-        9 => 11,
-        10 => 12,
-        11 => 13,
-        12 => 14,
-        13 => 15,
-        14 => 16,
-        15 => 17,
-        16 => 18,
-        17 => 20,
-        18 => 21,
-        19 => 22,
-        20 => 23,
-        21 => 24,
-        22 => 25,
-        23 => 26,
-        24 => 27,
-        25.. => 28,
+        ..LEVEL_SAFE_DEFAULTS => OLDEST_PROTOCOL_VERSION,
+        LEVEL_SAFE_DEFAULTS.. => 28,
     }
 }
 
@@ -292,72 +272,18 @@ impl GroupBody {
         highest.unwrap_or(1)
     }
 
-    /// The protocol version that brought this request: older nodes cannot decode it.
+    /// The lowest supported protocol version that can decode this request.
     #[must_use]
     pub fn since_version(&self) -> u16 {
         match self {
-            Self::Root(RootRequest::Propose(_)) | Self::Shard(ShardRequest::Propose(_)) => {
-                protocol_version_of(self.level())
-            }
-            Self::Root(RootRequest::Query(
-                RootQuery::Topology
-                | RootQuery::Table
-                | RootQuery::Disks
-                | RootQuery::DiskByName(_)
-                | RootQuery::Leases
-                | RootQuery::PendingFloors
-                | RootQuery::PendingDrops
-                | RootQuery::Cluster
-                | RootQuery::Split,
-            ))
-            | Self::Shard(
-                ShardRequest::EnsurePlaced { .. }
-                | ShardRequest::Substitute { .. }
-                | ShardRequest::Lookup { .. }
-                | ShardRequest::Pull { .. }
-                | ShardRequest::Names { .. }
-                | ShardRequest::Containers { .. }
-                | ShardRequest::Statistics
-                | ShardRequest::Holdings { .. }
-                | ShardRequest::ContainersAfter { .. }
-                | ShardRequest::Sparse { .. }
-                | ShardRequest::Moving { .. },
-            )
-            | Self::Retired(_) => 1,
-            Self::Watched(_) | Self::Members | Self::FindLeader { .. } | Self::QuorumLatency => 5,
-            Self::Root(RootRequest::Query(RootQuery::FeatureLevel | RootQuery::Entries { .. }))
-            | Self::Shard(ShardRequest::Usage { .. }) => 4,
-            Self::Root(RootRequest::Query(RootQuery::ClusterState))
-            | Self::Shard(ShardRequest::Replication { .. } | ShardRequest::Garbage { .. }) => 5,
-            Self::Shard(
-                ShardRequest::LiveGrains(_)
-                | ShardRequest::History(crate::HistoryQuery::SparseBelow { .. }),
-            ) => 14,
-            Self::Shard(ShardRequest::Coding(_)) => 22,
-            Self::Root(RootRequest::Query(RootQuery::Mirrors(_))) => 23,
-            Self::Shard(ShardRequest::Rows(query)) if query.is_diff() => 23,
             Self::Root(RootRequest::Query(RootQuery::Trash(_)))
-            | Self::Shard(ShardRequest::StoreCopies(..)) => 28,
-            Self::Shard(ShardRequest::Size) => 15,
-            Self::Shard(ShardRequest::Damage(query)) => query.since_version(),
-            Self::Shard(ShardRequest::Copies { .. }) => 6,
-            Self::Shard(ShardRequest::Heat(_)) => 10,
-            Self::Root(RootRequest::Query(RootQuery::Pairs | RootQuery::Paths(_))) => 12,
-            Self::Root(RootRequest::Query(
-                RootQuery::Records(_) | RootQuery::Audit(_) | RootQuery::Tenancy(_),
-            )) => 6,
-            Self::Root(RootRequest::Query(RootQuery::Snapshots(_)))
-            | Self::Shard(ShardRequest::History(_)) => 7,
-            Self::Root(RootRequest::Query(RootQuery::Buckets(_)))
-            | Self::Shard(ShardRequest::Rows(_)) => 8,
-            Self::Root(RootRequest::Query(RootQuery::Keys(_))) => 10,
-            Self::Root(RootRequest::Query(RootQuery::Shares(_))) => 11,
-            Self::Shard(
-                ShardRequest::Scattered { .. }
-                | ShardRequest::SparseBelow { .. }
-                | ShardRequest::GarbageBelow { .. },
-            ) => 9,
-            Self::Shard(ShardRequest::Dedup(_)) => 10,
+            | Self::Shard(
+                ShardRequest::StoreCopies(..)
+                | ShardRequest::Damage(
+                    crate::DamageQuery::Zeroed(_) | crate::DamageQuery::Readers(_),
+                ),
+            ) => 28,
+            _ => protocol_version_of(self.level()),
         }
     }
 }

@@ -21,16 +21,10 @@ pub enum NodeRequest {
         /// The first members of the root group.
         root: Vec<GroupMember>,
     },
-    /// The shard table, if newer than this epoch.
-    Table {
-        /// The epoch that the asker has.
-        known: MapEpoch,
-    },
-    /// The topology, if newer than this root log index.
-    Topology {
-        /// The index that the asker has.
-        known: u64,
-    },
+    /// Was `Table`.
+    Removed2(crate::Removed),
+    /// Was `Topology`.
+    Removed3(crate::Removed),
     /// Run a replica of a group here (as a learner until the group votes it in).
     StartReplica {
         /// The group.
@@ -52,27 +46,22 @@ pub enum NodeRequest {
     Health,
     /// The disks that this node exports.
     Exports,
-    /// What is newer of table and topology, in one answer. Since protocol version 2.
-    News {
-        /// The epoch of the table that the asker has.
-        table: MapEpoch,
-        /// The root log index of the topology that the asker has.
-        topology: u64,
-    },
-    /// Pass a request to a group on to its leader, whom the asker does not reach. Since protocol version 3.
+    /// Was `News`.
+    Removed8(crate::Removed),
+    /// Pass a request to a group on to its leader, whom the asker does not reach.
     Relay {
         /// The leader.
         to: GroupMember,
         /// The request, encoded.
         request: Vec<u8>,
     },
-    /// The highest feature level that this node's build knows. Since protocol version 4.
+    /// The highest feature level that this node's build knows.
     FeatureLevel,
-    /// The space of this node's pools. Since protocol version 4.
+    /// The space of this node's pools.
     Pools,
-    /// The open sessions of this node's gateways. Since protocol version 4.
+    /// The open sessions of this node's gateways.
     Clients,
-    /// As [`NodeRequest::News`], with the cluster's state. Since protocol version 5.
+    /// What is newer of the table, the topology and the cluster's state.
     Updates {
         /// The epoch of the table that the asker has.
         table: MapEpoch,
@@ -81,49 +70,49 @@ pub enum NodeRequest {
         /// The index of the cluster state that the asker has.
         state: u64,
     },
-    /// A watcher's heartbeat. Since protocol version 5.
+    /// A watcher's heartbeat.
     Vitals,
-    /// Start or report a scrub of this node's pools. Since protocol version 5.
+    /// Start or report a scrub of this node's pools.
     Scrub(crate::ScrubAction),
     /// Its live figures.
     Metrics(crate::MetricsQuery),
-    /// As [`NodeRequest::Exports`], for the disks of these names. Since protocol version 6.
+    /// As [`NodeRequest::Exports`], for the disks of these names.
     ExportsOf(Vec<String>),
-    /// Pause or write a disk at its holder. Since protocol version 7.
+    /// Pause or write a disk at its holder.
     Holder(crate::HolderRequest),
-    /// Work that needs unwrapped keys. Since protocol version 10.
+    /// Work that needs unwrapped keys.
     Keyed(crate::KeyedRequest),
-    /// Use this node's key service. Since protocol version 10.
+    /// Use this node's key service.
     Kms(Box<crate::KmsCall>),
-    /// Release, visit or restore a share; answered [`NodeReply::Holder`]. Since protocol version 11.
+    /// Release, visit or restore a share; answered [`NodeReply::Holder`].
     Share(Box<crate::ShareCall>),
-    /// Ask a portal about a disk, or for it. Since protocol version 12.
+    /// Ask a portal about a disk, or for it.
     Path(Box<crate::PathCall>),
-    /// What makes hosts wait or fail there. Since protocol version 13.
+    /// What makes hosts wait or fail there.
     Conditions,
-    /// Get, draw or rewrap the key that wraps secrets. Since protocol version 13.
+    /// Get, draw or rewrap the key that wraps secrets.
     SecretsKey(crate::SecretsKeyRequest),
-    /// Add, drain or remove a pool; answered [`NodeReply::Started`]. Since protocol version 15.
+    /// Add, drain or remove a pool; answered [`NodeReply::Started`].
     ChangePool {
         /// Below the node's data directory.
         directory: String,
         /// What to do.
         change: crate::PoolChange,
     },
-    /// A step of a recovery, or of a dump. Since protocol version 16.
+    /// A step of a recovery, or of a dump.
     Recovery(Box<crate::RecoveryCall>),
-    /// Look at a backup target; answered [`NodeReply::Target`]. Since protocol version 19.
+    /// Look at a backup target; answered [`NodeReply::Target`].
     ProbeTarget {
         /// The target.
         target: Box<crate::BackupTargetRecord>,
         /// What to do there.
         step: crate::ProbeStep,
     },
-    /// Where this node serves buckets. Since protocol version 25.
+    /// Where this node serves buckets.
     ObjectEndpoints,
-    /// The drives of this node's machine. Since protocol version 26.
+    /// The drives of this node's machine.
     Drives,
-    /// The state of this node's metadata replicas. Since protocol version 27.
+    /// The state of this node's metadata replicas.
     Replicas,
     /// Its connected hosts that the next feature level would refuse. Since protocol version 28.
     RefusedHosts,
@@ -139,34 +128,12 @@ pub enum NodeRequest {
 }
 
 impl NodeRequest {
-    /// The protocol version that brought this request: nodes that speak an older one do not know it.
+    /// The lowest supported protocol version that can decode this request.
     #[must_use]
     pub const fn since_version(&self) -> u16 {
         match self {
-            Self::News { .. } => 2,
-            Self::Relay { .. } => 3,
-            Self::FeatureLevel | Self::Pools | Self::Clients => 4,
-            Self::Updates { .. } | Self::Vitals | Self::Scrub(_) => 5,
-            Self::Metrics(_) => 6,
-            Self::ExportsOf(_) => 6,
-            Self::Holder(call) if matches!(call.action, crate::HolderAction::Fill { .. }) => 27,
-            Self::Holder(_) => 7,
-            Self::Kms(_) => 10,
-            Self::Keyed(_) => 10,
-            Self::Share(call) if matches!(call.action, crate::ShareAction::Locks) => 19,
-            Self::Share(_) => 11,
-            Self::Path(call) if matches!(call.action, crate::PathAction::HasSession(_)) => 24,
-            Self::Path(call) if matches!(call.action, crate::PathAction::LastAttachment) => 27,
-            Self::Path(_) => 12,
-            Self::Conditions | Self::SecretsKey(_) => 13,
-            Self::ChangePool { .. } => 15,
-            Self::Recovery(_) => 16,
-            Self::ProbeTarget { .. } => 19,
-            Self::ObjectEndpoints => 25,
-            Self::Drives => 26,
-            Self::Replicas => 27,
             Self::RefusedHosts | Self::ChangeExpectedPool { .. } => 28,
-            _ => 1,
+            _ => crate::OLDEST_PROTOCOL_VERSION,
         }
     }
 }
@@ -199,10 +166,10 @@ pub enum NodeReply {
         /// The cluster that it belongs to.
         cluster: ClusterId,
     },
-    /// The table, when newer.
-    Table(Option<ShardTable>),
-    /// The topology, when newer.
-    Topology(Option<Topology>),
+    /// Was `Table`.
+    Removed3(crate::Removed),
+    /// Was `Topology`.
+    Removed4(crate::Removed),
     /// The replica runs.
     Started,
     /// Alive.
@@ -218,13 +185,8 @@ pub enum NodeReply {
     Exports(Vec<Export>),
     /// The store's replica of the group has another number, and runs.
     RunsAs(MemberId),
-    /// Table and topology, each when newer.
-    News {
-        /// The table.
-        table: Option<ShardTable>,
-        /// The topology.
-        topology: Option<Topology>,
-    },
+    /// Was `News`.
+    Removed11(crate::Removed),
     /// What the leader answered, encoded.
     Relayed(Vec<u8>),
     /// The leader gave no answer here either.

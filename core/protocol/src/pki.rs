@@ -105,7 +105,7 @@ pub enum PkiRequest {
     },
     /// Returns the authority's certificate.
     ShowAuthority,
-    /// Issues a host's certificate. A retry with the same key succeeds. Protocol version 27.
+    /// Issues a host's certificate. A retry with the same key succeeds.
     CreateHostCertificate {
         /// The host's name.
         name: String,
@@ -116,9 +116,9 @@ pub enum PkiRequest {
         /// A PKCS #10 request. Only its public key is used.
         signing_request: String,
     },
-    /// Lists the hosts' certificates. Protocol version 27.
+    /// Lists the hosts' certificates.
     ListHostCertificates,
-    /// Revokes certificates of hosts. Idempotent. Protocol version 27.
+    /// Revokes certificates of hosts. Idempotent.
     RevokeHostCertificate {
         /// A serial number, or a host's name for all its certificates.
         certificate: String,

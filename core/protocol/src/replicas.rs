@@ -1,4 +1,4 @@
-//! The state of a node's metadata replicas, and their scrub. Since protocol version 27.
+//! The state of a node's metadata replicas, and their scrub.
 
 use hedgerow_env::{GroupId, WallTime};
 use serde::{Deserialize, Serialize};

@@ -711,7 +711,7 @@ pub enum GroupBody {
     /// From a member's node to the leader: this number is retired for ever, as is every lower one
     /// of its store. Let them go, and take the store in again under a new one.
     Retired(MemberId),
-    /// From a watcher to the root's leader, which keeps it in memory. Since protocol version 5.
+    /// From a watcher to the root's leader, which keeps it in memory.
     Watched(crate::WatchReport),
     /// To the leader: the voters and learners, confirmed by a majority.
     Members,

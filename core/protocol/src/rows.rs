@@ -221,12 +221,6 @@ pub struct RowQuery {
     pub read: RowRead,
 }
 
-impl RowQuery {
-    pub(crate) const fn is_diff(&self) -> bool {
-        matches!(self.read, RowRead::Diff { .. })
-    }
-}
-
 /// What a [`RowQuery`] asks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RowRead {
@@ -234,7 +228,7 @@ pub enum RowRead {
     Get(Vec<Bytes>),
     /// One page.
     Scan(RowScan),
-    /// One page of the rows whose values differ from those in `base`. RPC version 23.
+    /// One page of the rows whose values differ from those in `base`.
     Diff {
         /// Other views of the same disk. Without any, every row differs.
         base: Vec<LayerView>,

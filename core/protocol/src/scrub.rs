@@ -1,4 +1,4 @@
-//! An operator's scrub: what is asked of each node, and what it reports. Since protocol version 5.
+//! An operator's scrub: what is asked of each node, and what it reports.
 //!
 //! Invariant: a running scrub lives in the memory of each node, so it needs no feature level, and a
 //! restart ends it. From level 25 the root stores each node's last result.

@@ -527,14 +527,8 @@ pub enum ShardRequest {
         /// The names.
         names: Vec<BlobName>,
     },
-    /// All containers of a disk at once: refused, for there is no limit to them. Only builds before
-    /// [`ShardRequest::ContainersAfter`] ask so.
-    Containers {
-        /// The family.
-        family: FamilyId,
-        /// The disk.
-        disk: VirtualDiskId,
-    },
+    /// Was `Containers`.
+    Removed6(crate::Removed),
     /// Counters for status and oracles.
     Statistics,
     /// Which blobs the shard counts a store as holding, in order, some at a time.
@@ -595,7 +589,7 @@ pub enum ShardRequest {
         /// Where the page before ended.
         after: Option<BlobName>,
     },
-    /// One page of what each node holds of a disk. Since protocol version 6.
+    /// One page of what each node holds of a disk.
     Copies {
         /// The disk's family.
         family: FamilyId,
@@ -604,9 +598,9 @@ pub enum ShardRequest {
         /// Where the page before ended.
         after: Option<ContainerIndex>,
     },
-    /// What snapshots and clones see. Since protocol version 7.
+    /// What snapshots and clones see.
     History(crate::HistoryQuery),
-    /// Rows. Since protocol version 8.
+    /// Rows.
     Rows(Box<crate::RowQuery>),
     /// The next ranges that are worth merging: answered [`ShardReply::Sparse`]. Since protocol
     /// version 9, like the next two.
@@ -640,18 +634,18 @@ pub enum ShardRequest {
         /// For blobs of which at most this share is live.
         live_percent: u8,
     },
-    /// Recent reads and writes by container: answered with no outcomes. Since protocol version 10.
+    /// Recent reads and writes by container: answered with no outcomes.
     Heat(Vec<(ContainerId, u32)>),
-    /// Pins and the fingerprint index. Since protocol version 10.
+    /// Pins and the fingerprint index.
     Dedup(crate::DedupQuery),
     /// What is left of those of these blobs that have dead grains: answered
-    /// [`ShardReply::LiveGrains`]. Since protocol version 14.
+    /// [`ShardReply::LiveGrains`].
     LiveGrains(Vec<BlobName>),
-    /// How large the shard is: answered [`ShardReply::Size`]. Since protocol version 15.
+    /// How large the shard is: answered [`ShardReply::Size`].
     Size,
-    /// Data without a copy. Since protocol version 16.
+    /// Data without a copy.
     Damage(Box<crate::DamageQuery>),
-    /// Erasure coding. Since protocol version 22.
+    /// Erasure coding.
     Coding(crate::CodingQuery),
     /// As `Copies`, for each store instead of each node. Since protocol version 28.
     StoreCopies(FamilyId, VirtualDiskId, Option<ContainerIndex>),
@@ -682,8 +676,8 @@ pub enum ShardReply {
     },
     /// One state for each name.
     Names(Vec<NameState>),
-    /// The containers with their placements; builds before [`ShardReply::ContainersAfter`] answer so.
-    Containers(Vec<(ContainerId, Placement)>),
+    /// Was `Containers`.
+    Removed5(crate::Removed),
     /// The counters.
     Statistics(ShardStatistics),
     /// Refused; nothing changed.

@@ -67,21 +67,6 @@ pub enum TaskWork {
     },
 }
 
-impl TaskWork {
-    /// The protocol version that brought this work: older clients cannot decode its task.
-    #[must_use]
-    pub const fn since_version(self) -> u16 {
-        match self {
-            Self::Drain { .. }
-            | Self::Scrub { .. }
-            | Self::Split { .. }
-            | Self::Shrink { .. }
-            | Self::PolicyChange { .. } => 6,
-            _ => 7,
-        }
-    }
-}
-
 /// Where a task is in its life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskPhase {

@@ -18,7 +18,7 @@ use hedgerow_net::{CallError, Rpc};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskDeletion, DiskEdit, DiskRecord, DiskReport, Extensions, NewClone,
     Policy, PolicyChange, SetPolicy, SnapshotRecord, SnapshotRef, SnapshotReply, SnapshotRequest,
-    TrashRequest,
+    TenancyReply, TrashRequest,
 };
 
 use crate::iscsi::{BlockClient, BlockClients, Portals};
@@ -249,15 +249,14 @@ impl CloneClients {
     }
 
     async fn create(&self, number: u64, policy: DrawnPolicy) -> Result<(), Completion> {
-        let request = AdminRequest::CreateDisk {
-            nonce: self.nonce(),
-            name: format!("{DISK}-{}", self.turn()),
-            size_bytes: self.blocks.plan.disk_bytes,
-            policy: self.policy(policy),
-            description: String::new(),
-        };
+        let (nonce, name) = (self.nonce(), format!("{DISK}-{}", self.turn()));
+        let (size_bytes, policy) = (self.blocks.plan.disk_bytes, self.policy(policy));
+        let request = AdminRequest::create_disk(nonce, name, size_bytes, &policy, String::new());
         match self.ask(request).await? {
-            AdminReply::Disk(disk) => self.add(number, disk.record),
+            AdminReply::Tenancy(reply) => match *reply {
+                TenancyReply::Disk(disk) => self.add(number, disk.view.record),
+                other => return unexpected(other),
+            },
             other => return unexpected(other),
         }
         Ok(())

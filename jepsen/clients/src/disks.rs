@@ -1,13 +1,15 @@
 //! Clients of the workload `disk-lifecycle`: disks are created, resized, shown and deleted as the
 //! command line does it, by asking some node.
 
+use std::convert::identity;
+
 use hedgerow_env::{BoxFuture, Env};
 use hedgerow_jepsen::history::Value;
 use hedgerow_jepsen::run::workload::DiskRequest;
 use hedgerow_jepsen::run::{Client, Completion, Operation};
 use hedgerow_net::admin::{self, AskError};
 use hedgerow_net::{CallError, Rpc};
-use hedgerow_protocol::{AdminReply, AdminRequest, DiskState, Policy};
+use hedgerow_protocol::{AdminReply, AdminRequest, DiskRecord, DiskState, Policy};
 
 /// What the clients of a test have in common.
 #[derive(Clone)]
@@ -33,56 +35,75 @@ impl DiskClient {
         Self { shared, address }
     }
 
-    fn request(&self, name: String, request: DiskRequest) -> AdminRequest {
-        match request {
-            DiskRequest::Create(size_bytes) => AdminRequest::CreateDisk {
-                nonce: self.shared.env.random("disk-nonce").bits(),
-                name,
-                size_bytes,
-                policy: self.shared.services.edit().applied_to(Policy {
-                    replication_factor: self.shared.replication_factor,
-                    ..Policy::default()
-                }),
-                description: String::new(),
-            },
-            DiskRequest::Resize(size_bytes) => AdminRequest::ResizeDisk { name, size_bytes },
-            DiskRequest::Delete => AdminRequest::DeleteDisk { name },
-            DiskRequest::Show => AdminRequest::ShowDisk { name },
+    async fn ask(&self, operation: &Operation) -> Result<Value, Completion> {
+        let Some((name, request)) = DiskRequest::of(operation) else {
+            return Err(Completion::Fail("not an operation on disks".to_owned()));
+        };
+        let missing = || Completion::Fail("no such disk".to_owned());
+        let change = match request {
+            DiskRequest::Show => {
+                let disk = self.show(name).await?;
+                return Ok(disk.map_or(Value::Nil, |disk| int(disk.size_bytes)));
+            }
+            DiskRequest::Create(size_bytes) => self.creation(name, size_bytes),
+            DiskRequest::Resize(size_bytes) => {
+                let seen = self.show(name).await?.ok_or_else(missing)?;
+                AdminRequest::resize_disk(&seen, size_bytes)
+            }
+            DiskRequest::Delete => {
+                let disk = self.show(name).await?.ok_or_else(missing)?.disk;
+                AdminRequest::DeleteDiskById { disk }
+            }
+        };
+        self.change(&change).await?;
+        Ok(operation.argument.clone())
+    }
+
+    fn creation(&self, name: String, size_bytes: u64) -> AdminRequest {
+        let policy = self.shared.services.edit().applied_to(Policy {
+            replication_factor: self.shared.replication_factor,
+            ..Policy::default()
+        });
+        let nonce = self.shared.env.random("disk-nonce").bits();
+        AdminRequest::create_disk(nonce, name, size_bytes, &policy, String::new())
+    }
+
+    async fn show(&self, name: String) -> Result<Option<DiskRecord>, Completion> {
+        let request = AdminRequest::ShowDisk { name };
+        match admin::ask(&self.shared.rpc, &self.address, &request).await {
+            // A deleted disk's name is taken until its data is gone, but it is no disk any more.
+            Ok(AdminReply::Disk(disk)) => {
+                Ok(Some(disk.record).filter(|disk| disk.state == DiskState::Ready))
+            }
+            // Names are never refused for another reason than that there is no such disk.
+            Ok(AdminReply::Refused(_)) => Ok(None),
+            Ok(AdminReply::TryAgain(text) | AdminReply::Unknown(text)) => {
+                Err(Completion::Fail(text))
+            }
+            Ok(other) => Err(Completion::Fail(format!("unexpected answer: {other:?}"))),
+            Err(error) => Err(Completion::Fail(error.to_string())),
         }
     }
 
-    async fn ask(&self, operation: &Operation) -> Completion {
-        let Some((name, request)) = DiskRequest::of(operation) else {
-            return Completion::Fail("not an operation on disks".to_owned());
-        };
-        let show = request == DiskRequest::Show;
-        let message = self.request(name, request);
-        match admin::ask(&self.shared.rpc, &self.address, &message).await {
-            Ok(AdminReply::Disk(disk)) if show => match disk.record.state {
-                DiskState::Ready => Completion::Ok(int(disk.record.size_bytes)),
-                // Its name is taken until its data is gone, but it is no disk any more.
-                DiskState::Deleting | DiskState::Trashed => Completion::Ok(Value::Nil),
-            },
-            // Names are never refused for another reason than that there is no such disk.
-            Ok(AdminReply::Refused(_)) if show => Completion::Ok(Value::Nil),
-            Ok(AdminReply::Refused(text)) => Completion::Fail(text),
-            Ok(AdminReply::Disk(_) | AdminReply::Done) => {
-                Completion::Ok(operation.argument.clone())
-            }
-            Ok(AdminReply::TryAgain(text)) if show => Completion::Fail(text),
-            Ok(
-                AdminReply::TryAgain(text) | AdminReply::Unknown(text) | AdminReply::Working(text),
-            ) => Completion::Unknown(text),
-            Ok(other) => Completion::Unknown(format!("unexpected answer: {other:?}")),
-            Err(error) => {
-                let not_sent = matches!(error, AskError::Call(CallError::Unreachable { .. }));
-                if show || not_sent {
+    async fn change(&self, request: &AdminRequest) -> Result<(), Completion> {
+        Err(
+            match admin::ask(&self.shared.rpc, &self.address, request).await {
+                Ok(AdminReply::Disk(_) | AdminReply::Tenancy(_)) => return Ok(()),
+                Ok(AdminReply::Refused(text)) => Completion::Fail(text),
+                // Another client has deleted it, or the node has repeated its own proposal.
+                Ok(AdminReply::Done) => Completion::Unknown("the disk is gone".to_owned()),
+                Ok(
+                    AdminReply::TryAgain(text)
+                    | AdminReply::Unknown(text)
+                    | AdminReply::Working(text),
+                ) => Completion::Unknown(text),
+                Ok(other) => Completion::Unknown(format!("unexpected answer: {other:?}")),
+                Err(error @ AskError::Call(CallError::Unreachable { .. })) => {
                     Completion::Fail(error.to_string())
-                } else {
-                    Completion::Unknown(error.to_string())
                 }
-            }
-        }
+                Err(error) => Completion::Unknown(error.to_string()),
+            },
+        )
     }
 }
 
@@ -92,6 +113,10 @@ fn int(number: u64) -> Value {
 
 impl Client for DiskClient {
     fn perform<'a>(&'a mut self, operation: &'a Operation) -> BoxFuture<'a, Completion> {
-        Box::pin(async move { self.ask(operation).await })
+        Box::pin(async move {
+            self.ask(operation)
+                .await
+                .map_or_else(identity, Completion::Ok)
+        })
     }
 }

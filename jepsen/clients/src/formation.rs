@@ -5,8 +5,7 @@ use std::time::Duration;
 use hedgerow_env::Env;
 use hedgerow_jepsen::run::TargetError;
 use hedgerow_jepsen::run::workload::BlockPlan;
-use hedgerow_net::admin::{self, AskError};
-use hedgerow_net::{CallError, Rpc};
+use hedgerow_net::{Rpc, admin};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskEdit, ExportRule, NodeState, PlacementRule, Policy, PolicyChange,
     SetPolicy, ShareEdit, TenancyReply, TenancyRequest,
@@ -67,10 +66,7 @@ impl Formation<'_> {
                 answer = admin::ask(self.rpc, self.address, &request).await;
             }
             match answer {
-                // A cluster without settings closes no disk.
-                Ok(AdminReply::Settings { .. }) | Err(AskError::Call(CallError::Older { .. })) => {
-                    return Ok(());
-                }
+                Ok(AdminReply::Settings { .. }) => return Ok(()),
                 other if self.env.now() >= give_up => {
                     return Err(TargetError(format!("opening new disks: {other:?}")));
                 }
@@ -87,25 +83,22 @@ impl Formation<'_> {
         replication_factor: u8,
         services: crate::Services,
     ) -> Result<(), TargetError> {
-        let request = AdminRequest::CreateDisk {
-            nonce: self.env.random("disk-nonce").bits(),
-            name: name.into(),
-            size_bytes: plan.disk_bytes,
-            policy: services.edit().applied_to(Policy {
-                replication_factor,
-                placement: PlacementRule::RackAware,
-                block_size: plan.block_size,
-                compression: plan.compression,
-                clustered,
-                ..Policy::default()
-            }),
-            description: "a test's disk".into(),
-        };
+        let policy = services.edit().applied_to(Policy {
+            replication_factor,
+            placement: PlacementRule::RackAware,
+            block_size: plan.block_size,
+            compression: plan.compression,
+            clustered,
+            ..Policy::default()
+        });
+        let (nonce, description) = (self.env.random("disk-nonce").bits(), "a test's disk".into());
+        let request =
+            AdminRequest::create_disk(nonce, name.into(), plan.disk_bytes, &policy, description);
         let failed = |why: String| Err(TargetError(format!("creating the disk: {why}")));
         let give_up = self.env.now() + FORM_TIMEOUT;
         loop {
             match admin::ask(self.rpc, self.address, &request).await {
-                Ok(AdminReply::Disk(_)) => return self.span_data_centres(name).await,
+                Ok(AdminReply::Tenancy(_)) => return self.span_data_centres(name).await,
                 Ok(AdminReply::Refused(text)) => return failed(text),
                 other if self.env.now() >= give_up => return failed(format!("{other:?}")),
                 _ => self.env.sleep(ASK_PAUSE).await,
@@ -168,10 +161,7 @@ impl Formation<'_> {
                     });
                     admin::ask(self.rpc, self.address, &lift).await
                 }
-                // An older release restricts no disk.
-                Ok(AdminReply::DiskReport(_)) | Err(AskError::Call(CallError::Older { .. })) => {
-                    return Ok(());
-                }
+                Ok(AdminReply::DiskReport(_)) => return Ok(()),
                 other => other,
             };
             if self.env.now() >= give_up {

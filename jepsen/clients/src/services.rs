@@ -15,7 +15,7 @@ pub struct Services {
 }
 
 impl Services {
-    /// The switches for a new disk. Those that are off are left out, so older nodes accept it.
+    /// The switches for a new disk. Those that are off are left out.
     #[must_use]
     pub fn edit(self) -> ServicesEdit {
         ServicesEdit {

@@ -19,8 +19,6 @@ impl GroupClient {
     pub async fn cluster_view(&self, timeout: Duration) -> Result<ClusterView, GroupError> {
         let (topology, state) = match self.root_query(RootQuery::ClusterState, timeout).await? {
             RootAnswer::ClusterState(topology, state) => (topology, *state),
-            // The leader is of an older release, so there is no state yet.
-            RootAnswer::Topology(topology) => (topology, Default::default()),
             _ => return Err(GroupError::Unexpected { group: ROOT_GROUP }),
         };
         self.directory.learn_topology(topology.clone());
@@ -52,7 +50,7 @@ impl GroupClient {
     /// The report of one shard, from a walk that went by `view` or a newer one.
     ///
     /// # Errors
-    /// [`GroupError`]; `Unexpected` if the shard's leader is of an older release.
+    /// [`GroupError`].
     pub async fn replication(
         &self,
         group: GroupId,

@@ -1,17 +1,14 @@
 //! Questions to a node as such, and what is new of table and topology.
 //!
 //! Invariant: a request goes out only over a connection of the protocol version that brought it, or of a
-//! newer one. That is looked at on the very connection that takes the request: a peer that was
-//! upgraded or taken back since the last call is asked in the way that it knows.
+//! newer one. That is checked on the connection that takes the request.
 //! Does not: repeat a question.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Instant, event};
-use hedgerow_protocol::{
-    NodeReply, NodeRequest, SERVICE_NODE, ShardTable, Topology, decode, encode,
-};
+use hedgerow_protocol::{NodeReply, NodeRequest, SERVICE_NODE, decode, encode};
 
 use super::GroupClient;
 use crate::{CallError, CallOptions, Message, Peer, RefusalCode, ServiceId};
@@ -95,59 +92,22 @@ impl GroupClient {
                 topology: known.topology.index,
                 state: known.state.index,
             };
-            let (table, topology) = match self.ask_node(peer, &request, limit).await {
-                Ok(NodeReply::Updates {
-                    table,
-                    topology,
-                    state,
-                }) => {
-                    if let Some(state) = state {
-                        self.directory.learn_state(*state);
-                    }
-                    (table, topology)
-                }
-                Err(CallError::Older { .. }) => self.news(peer, limit).await,
-                _ => return None,
+            let NodeReply::Updates {
+                table,
+                topology,
+                state,
+            } = self.ask_node(peer, &request, limit).await.ok()?
+            else {
+                return None;
             };
+            if let Some(state) = state {
+                self.directory.learn_state(*state);
+            }
             if let Some(topology) = topology {
                 self.directory.learn_topology(topology);
             }
             Some(table.is_some_and(|table| self.directory.learn_table(table)))
         })
-    }
-
-    /// What is new, of a node that knows no cluster state.
-    async fn news(&self, peer: &Peer, limit: Duration) -> (Option<ShardTable>, Option<Topology>) {
-        let request = NodeRequest::News {
-            table: self.directory.epoch(),
-            topology: self.directory.topology().index,
-        };
-        match self.ask_node(peer, &request, limit).await {
-            Ok(NodeReply::News { table, topology }) => (table, topology),
-            Err(CallError::Older { .. }) => self.news_apart(peer, limit).await,
-            _ => (None, None),
-        }
-    }
-
-    /// What is new, of a node that answers one question after the other.
-    async fn news_apart(
-        &self,
-        peer: &Peer,
-        limit: Duration,
-    ) -> (Option<ShardTable>, Option<Topology>) {
-        let known = self.directory.topology().index;
-        let request = NodeRequest::Topology { known };
-        let topology = match self.node_request(peer, &request, limit).await {
-            Some(NodeReply::Topology(topology)) => topology,
-            _ => None,
-        };
-        let known = self.directory.epoch();
-        let request = NodeRequest::Table { known };
-        let table = match self.node_request(peer, &request, limit).await {
-            Some(NodeReply::Table(table)) => table,
-            _ => None,
-        };
-        (table, topology)
     }
 
     /// Asks a node as such; `None` when no answer was seen in time.

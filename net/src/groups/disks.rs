@@ -1,13 +1,13 @@
-//! Questions about disks that work at every feature level: their entries and their usage.
+//! Questions about disks: their entries and their usage.
 
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use hedgerow_env::{GroupId, Instant};
 use hedgerow_protocol::{
-    DedupAnswer, DedupQuery, DiskEntries, DiskEntry, DiskRecord, DiskUsage, Extensions,
-    OrphanUsage, ROOT_GROUP, RootAnswer, RootQuery, ShardReply, ShardRequest, SnapshotAnswer,
-    SnapshotQuery, TenancyAnswer, TenancyQuery,
+    DedupAnswer, DedupQuery, DiskEntries, DiskEntry, DiskRecord, DiskUsage, OrphanUsage,
+    ROOT_GROUP, RootAnswer, RootQuery, ShardReply, ShardRequest, SnapshotAnswer, SnapshotQuery,
+    TenancyAnswer, TenancyQuery,
 };
 
 use super::{GroupClient, GroupError};
@@ -23,20 +23,13 @@ impl GroupClient {
         timeout: Duration,
     ) -> Result<DiskEntries, GroupError> {
         let name = name.map(str::to_owned);
-        let records = match self
+        match self
             .root_query(RootQuery::Entries { name }, timeout)
             .await?
         {
-            RootAnswer::Entries(entries) => return Ok(entries),
-            RootAnswer::Disks(records) => records,
-            RootAnswer::Disk(record) => record.into_iter().collect(),
-            _ => return Err(GroupError::Unexpected { group: ROOT_GROUP }),
-        };
-        Ok(DiskEntries {
-            feature_level: 1,
-            entries: records.into_iter().map(DiskEntry::from).collect(),
-            extensions: Extensions::default(),
-        })
+            RootAnswer::Entries(entries) => Ok(entries),
+            _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
+        }
     }
 
     /// Every disk, or `None` if the list is still of this [revision](DiskEntries::revision).
@@ -73,7 +66,7 @@ impl GroupClient {
     /// The space that a disk takes, summed over all shards; not a snapshot while it is written.
     ///
     /// # Errors
-    /// [`GroupError`]: a shard did not finish within `timeout`, or its leader is of an older release.
+    /// [`GroupError`]: a shard did not finish within `timeout`.
     pub async fn disk_usage(
         &self,
         disk: &DiskRecord,

@@ -1,5 +1,5 @@
 //! Feature levels from the asking side: reading and finalising them, and asking a leader that may
-//! be of an older release.
+//! run 1.0.0.
 //!
 //! Invariant: a request goes only to a node that can decode it. An older node gets a *fallback*
 //! instead, which it either redirects or, as the leader, answers. Such an answer proves that the
@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use hedgerow_env::{BoxFuture, ClusterId, GroupId, StoreId};
 use hedgerow_protocol::{
-    GroupBody, GroupMember, GroupRequest, NodeRecord, NodeReply, NodeRequest, ROOT_GROUP,
-    RootAnswer, RootCommand, RootOutcome, RootQuery, RootReply, RootRequest, SERVICE_GROUP,
-    ShardCommand, ShardOutcome, ShardRequest, encode,
+    GroupBody, GroupMember, GroupRequest, NodeRecord, NodeReply, NodeRequest,
+    OLDEST_PROTOCOL_VERSION, ROOT_GROUP, RootAnswer, RootCommand, RootOutcome, RootQuery,
+    RootReply, RootRequest, SERVICE_GROUP, ShardCommand, ShardOutcome, ShardRequest, encode,
 };
 
 use super::{GroupClient, GroupError};
@@ -25,14 +25,14 @@ const LEVEL_TIMEOUT: Duration = Duration::from_millis(700);
 /// A request to a group, encoded once for all attempts.
 pub(super) struct Encoded {
     pub(super) head: Bytes,
-    /// For a request that old nodes do not know: the version that brought it, and their fallback.
+    /// For a request that 1.0.0 does not know: the version that brought it, and the fallback.
     fallback: Option<(u16, Bytes)>,
 }
 
 impl Encoded {
     pub(super) fn new(request: &GroupRequest) -> Self {
         let version = request.body.since_version();
-        let fallback = (version > 1).then(|| {
+        let fallback = (version > OLDEST_PROTOCOL_VERSION).then(|| {
             let (group, body) = (request.group, fallback(&request.body));
             (version, encode(&GroupRequest { group, body }))
         });
@@ -51,20 +51,11 @@ impl Encoded {
     }
 }
 
-/// The nearest request of protocol version 1. It changes nothing.
+/// A request that 1.0.0 knows, and that changes nothing.
 fn fallback(body: &GroupBody) -> GroupBody {
-    let query = |query| GroupBody::Root(RootRequest::Query(query));
     match body {
-        GroupBody::Root(RootRequest::Query(RootQuery::Entries { name })) => {
-            query(name.clone().map_or(RootQuery::Disks, RootQuery::DiskByName))
-        }
-        GroupBody::Root(RootRequest::Query(RootQuery::ClusterState)) => query(RootQuery::Topology),
-        GroupBody::Root(_) | GroupBody::Watched(_) => query(RootQuery::Cluster),
-        GroupBody::Shard(_)
-        | GroupBody::Retired(_)
-        | GroupBody::Members
-        | GroupBody::FindLeader { .. }
-        | GroupBody::QuorumLatency => GroupBody::Shard(ShardRequest::Names {
+        GroupBody::Root(_) => GroupBody::Root(RootRequest::Query(RootQuery::Cluster)),
+        _ => GroupBody::Shard(ShardRequest::Names {
             store: StoreId(0),
             names: Vec::new(),
         }),
@@ -120,7 +111,6 @@ impl GroupClient {
     pub async fn feature_level(&self, timeout: Duration) -> Result<u16, GroupError> {
         match self.root_query(RootQuery::FeatureLevel, timeout).await? {
             RootAnswer::FeatureLevel(level) => Ok(level),
-            RootAnswer::Cluster(_) => Ok(1),
             _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
         }
     }
@@ -132,7 +122,6 @@ impl GroupClient {
             .await
         {
             Ok(NodeReply::FeatureLevel(level)) => Some(level),
-            Err(CallError::Older { .. }) => Some(1),
             _ => None,
         }
     }

@@ -12,7 +12,7 @@ impl GroupClient {
     /// The voters and learners of `group`. Linearizable.
     ///
     /// # Errors
-    /// [`GroupError`]; `Unexpected` if the leader is of an older release.
+    /// [`GroupError`].
     pub async fn members(
         &self,
         group: GroupId,

@@ -7,7 +7,7 @@ use hedgerow_protocol::{
 };
 
 use super::*;
-use crate::{Directory, GroupClient, GroupError, VersionRange};
+use crate::{Directory, GroupClient};
 
 const GROUP: GroupId = GroupId(5);
 const LEADER: u64 = 2;
@@ -46,11 +46,7 @@ impl Service for Relaying {
         Box::pin(async move {
             let reply = match decode::<NodeRequest>(&request.head).unwrap() {
                 NodeRequest::Relay { to, request } => groups.pass_on(&to, request).await,
-                NodeRequest::News { .. } => NodeReply::News {
-                    table: None,
-                    topology: None,
-                },
-                _ => NodeReply::Table(None),
+                _ => NodeReply::Refused("not asked here".into()),
             };
             Ok(Message::new(encode(&reply), Bytes::new()))
         })
@@ -70,17 +66,16 @@ fn group_member(number: u64) -> GroupMember {
 
 /// Three nodes: a client that knows the group, and its two members. Whom the follower reaches, he goes on to reach.
 struct Scene {
-    cluster: Cluster,
+    _cluster: Cluster,
     client: GroupClient,
     leader: Arc<Member>,
     _members: [Rpc; 2],
 }
 
-async fn scene(follower_speaks: VersionRange) -> Scene {
+async fn scene() -> Scene {
     let mut cluster = Cluster::new();
     let client = cluster.node(1).await;
     let led = cluster.node(LEADER).await;
-    cluster.config.versions = follower_speaks;
     let following = cluster.node(FOLLOWER).await;
     let leader = Arc::new(Member {
         reply: GroupReply::Retired { is_gone: true },
@@ -116,7 +111,7 @@ async fn scene(follower_speaks: VersionRange) -> Scene {
     cluster.network.unlisten("node2:1");
     Scene {
         client: GroupClient::new(cluster.env.clone(), client, directory),
-        cluster,
+        _cluster: cluster,
         leader,
         _members: [led, following],
     }
@@ -124,7 +119,7 @@ async fn scene(follower_speaks: VersionRange) -> Scene {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_out_of_reach_is_asked_through_another_member() {
-    let scene = scene(VersionRange::SPOKEN).await;
+    let scene = scene().await;
     let member = group_member(FOLLOWER).member;
     for _ in 0..3 {
         let asked = scene.client.retired(GROUP, member, 5 * SECOND).await;
@@ -132,22 +127,4 @@ async fn a_leader_out_of_reach_is_asked_through_another_member() {
     }
     // Once by the follower's greeting.
     assert_eq!(scene.leader.asked.load(Ordering::Relaxed), 4);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_member_of_an_earlier_release_passes_nothing_on_and_nothing_is_in_doubt() {
-    let earlier = VersionRange {
-        oldest: 1,
-        newest: 2,
-    };
-    let scene = scene(earlier).await;
-    let member = group_member(FOLLOWER).member;
-    let before = scene.cluster.env.now();
-    let asked = scene.client.retired(GROUP, member, 5 * SECOND).await;
-    assert!(
-        matches!(asked, Err(GroupError::Unavailable { .. })),
-        "{asked:?}"
-    );
-    assert!(scene.cluster.env.now().since(before) <= 6 * SECOND);
-    assert_eq!(scene.leader.asked.load(Ordering::Relaxed), 1);
 }

@@ -282,6 +282,37 @@ fn vectors_of<T: Envelope>(file: &'static str) -> Vec<(&'static str, &'static st
     own.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect()
 }
 
+/// The kinds with placeholders, and how the vectors of the removed variants begin.
+const REMOVED: &[(&str, &[&str])] = &[
+    (
+        "AdminRequest",
+        &[
+            "CreateDisk",
+            "ResizeDisk ",
+            "DeleteDisk ",
+            "StatusInFull",
+            "Paths(Ports(",
+        ],
+    ),
+    ("AdminReply", &["StatusInFull(", "Paths(Ports("]),
+    ("NodeRequest", &["Table ", "Topology ", "News "]),
+    ("NodeReply", &["Table(", "Topology(", "News "]),
+    ("HBlockRequest", &["Fetch "]),
+    ("HBlockReply", &["Blob("]),
+    ("GroupRequest", &["Shard(Containers "]),
+    ("GroupReply", &["Shard(Containers("]),
+];
+
+fn is_removed(kind: &str, printed: &str) -> bool {
+    let body = printed
+        .split_once("body: ")
+        .filter(|_| kind == "GroupRequest");
+    let body = body.map_or(printed, |(_, body)| body);
+    let of_kind = REMOVED.iter().filter(|(name, _)| *name == kind);
+    let mut starts = of_kind.flat_map(|(_, starts)| *starts);
+    starts.any(|start| body.starts_with(start))
+}
+
 fn check_vectors<T: Envelope + Debug>() {
     let files = RELEASED.iter().chain([&GOLDEN]);
     let vectors: Vec<_> = files.flat_map(|file| vectors_of::<T>(file)).collect();
@@ -289,6 +320,11 @@ fn check_vectors<T: Envelope + Debug>() {
     assert!(!vectors.is_empty(), "{name} has no golden vector");
     for (printed, written) in vectors {
         let bytes = bytes_of(written);
+        if is_removed(&name, printed) {
+            let refusal = decode::<T>(&bytes).unwrap_err().to_string();
+            assert!(refusal.contains("no longer supported"), "{refusal}");
+            continue;
+        }
         let value = decode::<T>(&bytes)
             .unwrap_or_else(|error| panic!("{name} no longer reads {printed}: {error}"));
         assert_eq!(

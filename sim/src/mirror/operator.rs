@@ -8,7 +8,8 @@ use std::pin::pin;
 use futures_util::future::{Either, select};
 use hedgerow_env::Random;
 use hedgerow_protocol::{
-    AdminRequest, MirrorAction, MirrorId, MirrorRecord, MirrorRequest, MirrorRole, MirrorState,
+    AdminReply, AdminRequest, MirrorAction, MirrorId, MirrorRecord, MirrorRequest, MirrorRole,
+    MirrorState,
 };
 
 use super::model::{Cell, Cells, END, Image, Member, NOTHING, Tenure};
@@ -144,8 +145,16 @@ impl Operator<'_> {
         let mut cells = Cells::from_iter((slots..BLOCKS).map(|slot| (Cell::Slot(slot), NOTHING)));
         cells.insert(Cell::Size, size_bytes);
         let ticket = sites.begin_write(self.primary, disk, cells);
+        let attempt = || async {
+            let show = AdminRequest::ShowDisk { name: name.clone() };
+            let AdminReply::Disk(seen) = sites.ask(self.primary, show).await? else {
+                return Err(format!("unexpected reply to a look at {name}"));
+            };
+            let request = AdminRequest::resize_disk(&seen.record, size_bytes);
+            sites.ask(self.primary, request).await
+        };
         sites
-            .insist(self.primary, AdminRequest::ResizeDisk { name, size_bytes })
+            .until(&format!("the resize of {name}"), attempt)
             .await?;
         sites.acknowledge(self.primary, ticket);
         Ok(())

@@ -93,6 +93,22 @@ impl Console {
         Answer::Unknown
     }
 
+    /// Resizes the disk or share `name` from the size that it has. `None` unless that is confirmed.
+    pub(super) async fn resize(&self, name: &str, size_bytes: u64) -> Option<()> {
+        let show = AdminRequest::ShowDisk { name: name.into() };
+        for _ in 0..ATTEMPTS {
+            let request = match self.retry(&show).await.done()? {
+                AdminReply::Disk(seen) => AdminRequest::resize_disk(&seen.record, size_bytes),
+                other => panic!("unexpected reply to a look at a disk: {other:?}"),
+            };
+            match self.ask(&request).await {
+                Answer::Unknown => self.cluster().world().sleep(LOOK_PAUSE).await,
+                answer => return answer.done().map(drop),
+            }
+        }
+        None
+    }
+
     pub(super) async fn snapshots(&self, request: SnapshotRequest) -> Answer<SnapshotReply> {
         match self.retry(&AdminRequest::Snapshots(request)).await {
             Answer::Done(AdminReply::Snapshots(reply)) => Answer::Done(*reply),

@@ -151,7 +151,6 @@ fn of_member(call: &Call) -> Option<Vec<What>> {
             vec![What::Read(store, name, is_intact)]
         }
         HBlockRequest::ReadMany { store, blobs } => reads_of_many(store, &blobs, reply),
-        HBlockRequest::Fetch { store, name } => vec![What::Fetch(store, name, nth(0))],
         HBlockRequest::FetchMany { store, names, .. } => (names.into_iter().enumerate())
             .map(|(at, name)| What::Fetch(store, name, nth(at)))
             .collect(),

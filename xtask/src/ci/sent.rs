@@ -102,7 +102,11 @@ fn variants(source: &str) -> Vec<String> {
         if ENDINGS.iter().any(|ending| name.ends_with(ending)) {
             let body = item.lines().take_while(|line| *line != "}");
             let starts = body.filter_map(|line| line.strip_prefix("    ").map(identifier));
-            let variants = starts.filter(|variant| !variant.is_empty());
+            // Nothing can send a placeholder, such as `Removed3`.
+            let is_placeholder = |variant: &str| {
+                (variant.strip_prefix("Removed")).is_some_and(|at| at.parse::<u32>().is_ok())
+            };
+            let variants = starts.filter(|variant| !variant.is_empty() && !is_placeholder(variant));
             names.extend(variants.map(|variant| format!("{name}::{variant}")));
         }
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, ContainerId, GroupId, Instant};
 use hedgerow_net::{
-    CallError, CallOptions, Caller, Directory, GroupClient, Message, Peer, Refusal, RefusalCode,
-    Rpc, Service, ServiceId,
+    CallError, Caller, Directory, GroupClient, Message, Peer, Refusal, RefusalCode, Rpc, Service,
+    ServiceId,
 };
 use hedgerow_protocol::{
     ClusterView, HBlockReply, HBlockRequest, SERVICE_HBLOCK, ShardReply, ShardRequest, decode,
@@ -59,12 +59,8 @@ impl Members for RpcMembers {
     ) -> BoxFuture<'static, Result<(HBlockReply, Bytes), MemberFault>> {
         let call = self.peer(to).map(|peer| {
             let message = Message::new(encode(&request), payload);
-            let options = CallOptions {
-                least_version: request.since_version(),
-                ..CallOptions::within(timeout)
-            };
             self.rpc
-                .call_with(&peer, ServiceId(SERVICE_HBLOCK), message, options)
+                .call(&peer, ServiceId(SERVICE_HBLOCK), message, timeout)
         });
         Box::pin(async move {
             match call?.await {
@@ -72,7 +68,6 @@ impl Members for RpcMembers {
                     Ok(reply) => Ok((reply, message.payload)),
                     Err(error) => Err(MemberFault::Unknown(error.to_string())),
                 },
-                Err(CallError::Older { .. }) => Err(MemberFault::TooOld),
                 Err(error @ (CallError::Unreachable { .. } | CallError::Foreign { .. })) => {
                     Err(MemberFault::Unreachable(error.to_string()))
                 }
@@ -130,7 +125,7 @@ impl HBlockService {
 impl Service for HBlockService {
     fn call(
         &self,
-        caller: Caller,
+        _caller: Caller,
         request: Message,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
@@ -142,11 +137,6 @@ impl Service for HBlockService {
             let decoded = decode::<HBlockRequest>(&request.head);
             let body =
                 decoded.map_err(|error| Refusal::new(RefusalCode::Malformed, error.to_string()))?;
-            if body.since_version() > caller.version {
-                // As a node of that version refuses it, which cannot decode the request.
-                let text = format!("not a request of protocol version {}", caller.version);
-                return Err(Refusal::new(RefusalCode::Malformed, text));
-            }
             let (reply, payload) = hblock.answer(body, request.payload, deadline).await;
             Ok(Message::new(encode(&reply), payload))
         })

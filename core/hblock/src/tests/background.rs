@@ -83,19 +83,6 @@ async fn a_source_too_slow_for_a_whole_batch_sends_a_part_of_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_source_is_asked_for_one_blob_at_a_time() {
-    let cluster = Cluster::start(3).await;
-    cluster.network.make_old(StoreId(1));
-    cluster.network.make_old(StoreId(2));
-    lack(&cluster, 1..=20, 1).await;
-    cluster.store(1).lose(name(1));
-    cluster.store(2).lose(name(20));
-    rebuild(&cluster).await;
-    assert_eq!(cluster.store(3).held().len(), 20);
-    assert!(cluster.network.fetch_requests() >= 20);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_source_that_has_failed_costs_no_time_out() {
     let cluster = Cluster::start(3).await;
     cluster.network.cut(StoreId(1));
@@ -128,12 +115,9 @@ async fn a_source_keeps_to_the_cap_whoever_asks() {
     let cluster = Cluster::start(1).await;
     set_cap(&cluster, Some(100 << 10));
     cluster.store(1).regain(blob(1, LARGE));
-    let fetch = || HBlockRequest::Fetch {
-        store: StoreId(1),
-        name: name(1),
-    };
+    let fetch = || crate::testing::fetch_one(1, name(1));
     let first = cluster.ask(1, fetch()).await;
-    assert!(matches!(first, HBlockReply::Blob(_)));
+    assert!(matches!(first, HBlockReply::Blobs(_)));
     let second = crate::testing::refusal(cluster.ask(1, fetch()).await);
     assert_eq!(second.to_string(), "busy: background work is throttled");
 }

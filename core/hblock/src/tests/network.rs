@@ -74,12 +74,12 @@ async fn a_blob_travels_to_another_member_and_back() {
     let stored = call(target(&address, 2), store, payload.clone()).await;
     assert_eq!(stored, Ok((HBlockReply::Stored, Bytes::new())));
 
-    let fetch = || HBlockRequest::Fetch {
-        store: StoreId(2),
-        name: name(1),
-    };
+    let fetch = || crate::testing::fetch_one(2, name(1));
     let fetched = call(target(&address, 2), fetch(), Bytes::new()).await;
-    assert_eq!(fetched, Ok((HBlockReply::Blob(header), payload)));
+    assert_eq!(
+        fetched,
+        Ok((HBlockReply::Blobs(vec![Some(header)]), payload))
+    );
 
     for (to, why) in [
         (target("memory:9", 2), "nobody listens there"),

@@ -99,9 +99,8 @@ async fn a_scrub_waits_for_sources_that_are_throttled() {
     // After this both sources are busy for 25 s.
     for source in [1, 2] {
         cluster.store(source).regain(blob(999, 1024));
-        let (store, name) = (StoreId(source), name(999));
         cluster
-            .ask(source, HBlockRequest::Fetch { store, name })
+            .ask(source, crate::testing::fetch_one(source, name(999)))
             .await;
     }
     cluster.store(3).damage(name(5));

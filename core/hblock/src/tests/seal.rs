@@ -81,11 +81,8 @@ async fn a_seal_lists_page_by_page_and_names_damaged_copies() {
         cluster.offer(1, blob(sequence, 1), 1, 1).await;
     }
     cluster.store(1).damage(name(last));
-    let fetch = HBlockRequest::Fetch {
-        store: StoreId(1),
-        name: name(last),
-    };
-    assert_eq!(refusal(cluster.ask(1, fetch).await), HBlockRefusal::Damaged);
+    let fetch = crate::testing::fetch_one(1, name(last));
+    assert_eq!(cluster.ask(1, fetch).await, HBlockReply::Blobs(vec![None]));
     let first = seal(&cluster, 2).await;
     assert_eq!(held(&first), Vec::from_iter(2..last - 1));
     let second = seal(&cluster, first.next.unwrap().0).await;

@@ -10,8 +10,7 @@ use bytes::Bytes;
 use hedgerow_env::{Account, BoxFuture, Instant};
 use hedgerow_net::{Caller, Directory, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    LEVEL_OBJECTS, LEVEL_SAFE_DEFAULTS, ObjectError, ObjectRequest, ObjectResponse, decode, encode,
-    protocol_version_of,
+    LEVEL_SAFE_DEFAULTS, ObjectError, ObjectRequest, ObjectResponse, decode, encode,
 };
 
 use super::holder::Holder;
@@ -45,11 +44,7 @@ impl ObjectEndpoint {
     }
 }
 
-fn parse(caller: &Caller, head: &[u8]) -> Result<ObjectRequest, Refusal> {
-    if caller.version < protocol_version_of(LEVEL_OBJECTS) {
-        let text = format!("not a service of protocol version {}", caller.version);
-        return Err(Refusal::new(RefusalCode::NotHere, text));
-    }
+fn parse(head: &[u8]) -> Result<ObjectRequest, Refusal> {
     decode(head).map_err(|error| Refusal::new(RefusalCode::Malformed, error.to_string()))
 }
 
@@ -60,7 +55,7 @@ impl Service for ObjectEndpoint {
         message: Message,
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
-        let request = parse(&caller, &message.head);
+        let request = parse(&message.head);
         let is_duplicate = (request.as_ref()).is_ok_and(|one| self.is_duplicate(&caller, one));
         let (holder, account) = (Arc::clone(&self.holder), self.account.clone());
         let is_timed = self.directory.view().state.feature_level >= LEVEL_SAFE_DEFAULTS;

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use hedgerow_env::{Env, NodeId};
 use hedgerow_net::{CallError, CallOptions, Directory, Message, Peer, ServiceId};
 use hedgerow_protocol::{
-    IoStage, LEVEL_OBJECTS, ObjectAction, ObjectError, ObjectRequest, ObjectResponse, RequestTrace,
-    SERVICE_OBJECTS, StageTime, decode, encode, protocol_version_of,
+    IoStage, ObjectAction, ObjectError, ObjectRequest, ObjectResponse, RequestTrace,
+    SERVICE_OBJECTS, StageTime, decode, encode,
 };
 
 use super::holding::{SERVE_TIMEOUT, THROTTLE_TIMEOUT};
@@ -66,10 +66,7 @@ impl Peers {
             nonce: self.forwarding.nonce(),
             action,
         };
-        let options = CallOptions {
-            least_version: protocol_version_of(LEVEL_OBJECTS),
-            ..CallOptions::within(CALL_TIMEOUT)
-        };
+        let options = CallOptions::within(CALL_TIMEOUT);
         let (peer, service) = (Peer::new(address, node), ServiceId(SERVICE_OBJECTS));
         let message = Message::new(encode(&request), data);
         let rpc = &self.forwarding.rpc;

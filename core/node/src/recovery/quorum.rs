@@ -17,7 +17,7 @@ pub(crate) fn is_advised(request: &AdminRequest) -> bool {
         // Wrappers are not nested, and a large one is a write.
         R::WithErrorCodes { request } if request.len() < 1024 => decode(request)
             .is_ok_and(|inner| !matches!(inner, R::WithErrorCodes { .. }) && is_advised(&inner)),
-        R::Status | R::StatusInFull | R::ReportCluster | R::ReportHealth => true,
+        R::Status | R::ReportCluster | R::ReportHealth => true,
         R::ReportNode { .. } | R::RemoveNode { .. } => true,
         _ => false,
     }

@@ -16,7 +16,6 @@ use hedgerow_namespace::files::{FileError, FormerGateway, Forwarded, RemoteHolde
 use hedgerow_net::{CallError, CallOptions, Directory, Message, Peer, RefusalCode, ServiceId};
 use hedgerow_protocol::{
     LEVEL_FORWARDING, Liveness, SERVICE_SHARES, ShareForward, ShareForwardReply, decode, encode,
-    protocol_version_of,
 };
 use hedgerow_proxy::Proxy;
 use tokio::sync::Semaphore;
@@ -204,10 +203,7 @@ impl Relay {
         let Some(address) = self.directory.address_of(node) else {
             return (not_run(&"it is not known"), bytes::Bytes::new());
         };
-        let options = CallOptions {
-            least_version: protocol_version_of(LEVEL_FORWARDING),
-            ..CallOptions::within(timeout)
-        };
+        let options = CallOptions::within(timeout);
         let (peer, service) = (Peer::new(address, node), ServiceId(SERVICE_SHARES));
         let reply = match (self
             .forwarding

@@ -22,10 +22,7 @@ async fn told(stage: &Stage, request: AdminRequest, outcome: RootOutcome) -> Adm
 #[tokio::test(start_paused = true)]
 async fn a_resize_that_finds_the_disk_changed_is_not_tried_again() {
     let stage = Stage::set().await;
-    let request = AdminRequest::ResizeDisk {
-        name: "demo".into(),
-        size_bytes: 1 << 20,
-    };
+    let request = AdminRequest::resize_disk(&demo(), 1 << 20);
     let changed = RootRefusal::Changed {
         size_bytes: 2 << 30,
         generation: demo().generation,

@@ -1,7 +1,7 @@
 //! The settings of a disk through changes and copies.
 
 use hedgerow_admin::{AdminClient, DiskDetails, ErrorCode};
-use hedgerow_protocol::{AdminReply, AdminRequest, Codec, Policy};
+use hedgerow_protocol::{Codec, Policy};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value, json};
 
@@ -55,20 +55,8 @@ async fn erasure_coding_that_is_turned_off_and_on_keeps_its_delay() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_plain_disk_awaits_missing_nodes_through_the_older_requests_and_the_newest() {
+async fn a_plain_disk_awaits_missing_nodes_unless_its_nonce_is_given() {
     let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
-    let oldest = AdminRequest::CreateDisk {
-        nonce: 1,
-        name: "db".into(),
-        size_bytes: 1 << 20,
-        policy: Policy {
-            replication_factor: 4,
-            ..Policy::default()
-        },
-        description: String::new(),
-    };
-    let reply = n1.node.admin(oldest).await;
-    assert!(matches!(reply, AdminReply::TryAgain(_)), "{reply:?}");
     let spec = json!({"name": "db", "size_bytes": 1 << 20, "replication_factor": 4});
     for (nonce, code) in [
         (None, ErrorCode::Unavailable),

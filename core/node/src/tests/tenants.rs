@@ -66,10 +66,6 @@ fn requests_on(target: &DiskDetails) -> Vec<AdminRequest> {
         AdminRequest::ShowDisk { name: name() },
         AdminRequest::ReportDisk { name: name() },
         AdminRequest::ReportSavings { disk: Some(name()) },
-        AdminRequest::ResizeDisk {
-            name: name(),
-            size_bytes,
-        },
         AdminRequest::ResizeSeenDisk {
             disk,
             from_bytes: MIB,
@@ -87,7 +83,6 @@ fn requests_on(target: &DiskDetails) -> Vec<AdminRequest> {
             revision,
             change,
         }),
-        AdminRequest::DeleteDisk { name: name() },
         AdminRequest::DeleteDiskById { disk },
         AdminRequest::Tenancy(TenancyRequest::ChangeDisk {
             name: name(),
@@ -123,15 +118,10 @@ async fn a_tenant_reaches_only_its_own_disks() {
         }
         assert_eq!(admin.show_disk(name).await.unwrap().disk, disk.disk);
     }
-    // The oldest and the newest form of creation both make the tenant's own disk.
-    let oldest = AdminRequest::CreateDisk {
-        nonce: 1,
-        name: "old".into(),
-        size_bytes: MIB,
-        policy: Policy::default(),
-        description: String::new(),
-    };
-    n2.node.admin_as(&acme, oldest).await;
+    // With a class and without one, a creation makes the tenant's own disk.
+    let plain =
+        AdminRequest::create_disk(1, "plain".into(), MIB, &Policy::default(), String::new());
+    n2.node.admin_as(&acme, plain).await;
     let own = create(&client, "new", json!({"class": "bronze"}))
         .await
         .unwrap();
@@ -287,59 +277,4 @@ async fn a_long_list_is_paged_and_its_changes_reach_the_proxies() {
     drop(session);
     admin.delete_disk(disk).await.unwrap();
     assert!(catalog.open("d07", "other").await.is_err());
-}
-
-/// The requests from before protocol version 6 that create a disk, oldest first.
-fn older_creations(nonce: u64, data_centre: &str) -> [AdminRequest; 3] {
-    [
-        AdminRequest::CreateDisk {
-            nonce,
-            name: format!("plain{nonce}"),
-            size_bytes: MIB,
-            policy: Policy::default(),
-            description: String::new(),
-        },
-        AdminRequest::CreateDiskWithOptions {
-            nonce: nonce + 1,
-            name: format!("options{nonce}"),
-            size_bytes: MIB,
-            policy: Policy::default(),
-            description: String::new(),
-            protected: true,
-            extensions: Extensions::default(),
-        },
-        AdminRequest::CreateDiskInDataCentres {
-            nonce: nonce + 2,
-            name: format!("placed{nonce}"),
-            size_bytes: MIB,
-            policy: Policy {
-                placement: PlacementRule::RackAware,
-                ..Policy::default()
-            },
-            description: String::new(),
-            protected: true,
-            data_centres: vec![data_centre.into()],
-        },
-    ]
-}
-
-#[tokio::test(start_paused = true)]
-async fn each_older_creation_keeps_its_reply_and_options_for_operators_and_tenants() {
-    let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
-    let acme = tenant(&n1, "acme", None).await;
-    let topology = n1.node.groups().directory().topology();
-    let site = topology.nodes[0].location.data_centre.as_str();
-    for (nonce, caller) in [(10, Principal::local()), (20, acme)] {
-        for (index, request) in older_creations(nonce, site).into_iter().enumerate() {
-            let disk = match (index, n1.node.admin_as(&caller, request).await) {
-                (0, AdminReply::Disk(view)) => view.record.disk,
-                (1 | 2, AdminReply::DiskReport(report)) => report.view.record.disk,
-                other => panic!("{other:?}"),
-            };
-            let entry = n1.service().lookup().entry(disk).await.unwrap();
-            assert_eq!(entry.record.tenant, caller.tenant().unwrap_or(TenantId(0)));
-            assert_eq!(entry.options.protected, index > 0);
-            assert_eq!(entry.options.data_centres() == [site], index == 2);
-        }
-    }
 }

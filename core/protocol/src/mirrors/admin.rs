@@ -70,22 +70,13 @@ pub enum MirrorRequest {
         /// Where to go on.
         from: MirrorCursor,
     },
-    /// Adds disks, shares or buckets. The secondary copies only those in full. RPC version 27.
+    /// Adds disks, shares or buckets. The secondary copies only those in full.
     AddMembers(MemberChange),
-    /// Removes some. Both clusters keep them as ordinary disks. RPC version 27.
+    /// Removes some. Both clusters keep them as ordinary disks.
     RemoveMembers(MemberChange),
 }
 
 impl MirrorRequest {
-    /// The RPC version that brought this request.
-    #[must_use]
-    pub const fn since_version(&self) -> u16 {
-        match self {
-            Self::List(_) | Self::Create { .. } | Self::Change { .. } | Self::Verify { .. } => 23,
-            Self::AddMembers(_) | Self::RemoveMembers(_) => 27,
-        }
-    }
-
     /// Whether it certainly changes nothing.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {

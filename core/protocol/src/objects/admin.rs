@@ -102,7 +102,7 @@ pub enum BucketRequest {
         /// Its name, for the audit log.
         name: String,
     },
-    /// A step of a backup or a restore. Since protocol version 10.
+    /// A step of a backup or a restore.
     Transfer(Box<crate::BucketTransfer>),
     /// A bucket's settings; answered [`BucketReply::Config`]. Since protocol version 25, like the
     /// next two.

@@ -1,4 +1,4 @@
-//! The settings of a bucket that operators change without an access key. RPC version 25.
+//! The settings of a bucket that operators change without an access key.
 
 use serde::{Deserialize, Serialize};
 

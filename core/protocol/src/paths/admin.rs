@@ -8,8 +8,8 @@ use crate::DiskPort;
 /// A request of an operator or a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PathRequest {
-    /// The ports of the disk of this name.
-    Ports(String),
+    /// Was `Ports`.
+    Removed0(crate::Removed),
     /// The reservations of the disk of this name.
     Reservations(String),
     /// Remove all registrations and the reservation, unless they have changed since the requester
@@ -24,7 +24,7 @@ pub enum PathRequest {
         /// Drawn by the requester; makes a retry idempotent.
         nonce: u64,
     },
-    /// As `Ports`, and which of them are optimized. RPC version 27.
+    /// The ports of the disk of this name, and which of them are optimized.
     RankedPorts(String),
 }
 
@@ -39,8 +39,8 @@ impl PathRequest {
 /// The answer to a [`PathRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PathReply {
-    /// To `Ports`, in their order.
-    Ports(Vec<PortReport>),
+    /// Was `Ports`.
+    Removed0(crate::Removed),
     /// To `Reservations` and `ClearReservations`.
     Reservations(ReservationReport),
     /// To `RankedPorts`. Each active port of a clustered disk comes with whether it is optimized.

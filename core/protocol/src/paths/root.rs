@@ -160,10 +160,9 @@ pub enum PathAction {
     Offer,
     /// Release the disk, if it has not been used since that answer.
     Yield(crate::IdleHolder),
-    /// Answer [`PathUse::InUse`] if this client has a session there. RPC version 24.
+    /// Answer [`PathUse::InUse`] if this client has a session there.
     HasSession(String),
-    /// Answer [`PathUse::Ended`] with the node's last attachment of the disk that has ended. RPC
-    /// version 27.
+    /// Answer [`PathUse::Ended`] with the node's last attachment of the disk that has ended.
     LastAttachment,
 }
 

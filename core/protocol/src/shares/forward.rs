@@ -25,8 +25,7 @@ pub enum ShareForward {
         /// For the gateway.
         head: Bytes,
     },
-    /// Asks whether the client with this IP address has connected since the node started. RPC
-    /// version 19.
+    /// Asks whether the client with this IP address has connected since the node started.
     HasServed(String),
 }
 

@@ -1,4 +1,4 @@
-//! The locks of a share, for its operators. RPC version 19.
+//! The locks of a share, for its operators.
 
 use serde::{Deserialize, Serialize};
 

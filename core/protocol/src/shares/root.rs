@@ -85,6 +85,6 @@ pub enum ShareAction {
         /// The bytes of a write.
         data: Bytes,
     },
-    /// List its locks; answered [`crate::HolderReply::Locks`]. RPC version 19.
+    /// List its locks; answered [`crate::HolderReply::Locks`].
     Locks,
 }

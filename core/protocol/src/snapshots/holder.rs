@@ -54,7 +54,6 @@ pub enum HolderAction {
     /// Take a turn at a job of erasure coding, if the disk is attached. Sent from feature level 19 on.
     Code(crate::CodingJob, crate::CodingCursor),
     /// As `Write`, but refused unless the holder's newest grant [takes fills](crate::takes_fills).
-    /// Since protocol version 27.
     Fill {
         /// Where, in bytes.
         offset: u64,

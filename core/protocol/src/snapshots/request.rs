@@ -147,7 +147,7 @@ pub enum SnapshotRequest {
         data: Bytes,
     },
     /// As `Write`, for an import or a restore: refused unless the disk
-    /// [takes fills](crate::takes_fills). Since protocol version 27.
+    /// [takes fills](crate::takes_fills).
     Fill {
         /// Its name.
         name: String,
@@ -159,7 +159,7 @@ pub enum SnapshotRequest {
         data: Bytes,
     },
     /// Pause and resume every holder of a disk, so that each has a grant with the disk's present
-    /// description. Since protocol version 27.
+    /// description.
     RenewGrants {
         /// Its name.
         name: String,
@@ -167,7 +167,7 @@ pub enum SnapshotRequest {
         disk: VirtualDiskId,
     },
     /// Read each unit within a range of a snapshot, also of a share or a bucket; answered
-    /// [`SnapshotReply::Unreadable`]. Since protocol version 27.
+    /// [`SnapshotReply::Unreadable`].
     FindUnreadable {
         /// The snapshot.
         snapshot: SnapshotRef,
@@ -191,15 +191,6 @@ pub enum SnapshotRequest {
 }
 
 impl SnapshotRequest {
-    /// The protocol version that brought this request.
-    pub(crate) const fn since_version(&self) -> u16 {
-        match self {
-            Self::RevertDisk { .. } => 28,
-            Self::Fill { .. } | Self::RenewGrants { .. } | Self::FindUnreadable { .. } => 27,
-            _ => 7,
-        }
-    }
-
     /// Whether it certainly changes nothing.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {

@@ -192,7 +192,7 @@ pub enum HistoryQuery {
         /// The end of the container.
         end_block: u32,
     },
-    /// As `Sparse`, with another threshold. Since protocol version 14.
+    /// As `Sparse`, with another threshold.
     SparseBelow {
         /// The container.
         container: ContainerId,

@@ -472,10 +472,7 @@ impl RangeRecovery<'_> {
         payload: Bytes,
     ) -> Option<(HBlockReply, Bytes)> {
         let peer = self.groups.directory().peer_of_store(store)?;
-        let options = CallOptions {
-            least_version: request.since_version(),
-            ..CallOptions::within(MEMBER_TIMEOUT)
-        };
+        let options = CallOptions::within(MEMBER_TIMEOUT);
         let (service, message) = (
             ServiceId(SERVICE_HBLOCK),
             Message::new(encode(&request), payload),

@@ -146,10 +146,7 @@ impl StoreQueues {
         };
         let blobs = queued.iter().map(|one| one.blob.clone()).collect();
         let request = HBlockRequest::StoreMany { store, blobs };
-        let options = CallOptions {
-            least_version: request.since_version(),
-            ..CallOptions::within(STORE_TIMEOUT)
-        };
+        let options = CallOptions::within(STORE_TIMEOUT);
         let message = Message::new(encode(&request), payload_of(&mut queued));
         let call = (self.rpc).call_with(&peer, ServiceId(SERVICE_HBLOCK), message, options);
         let reply = match select(call, pin!(abandoned(&mut queued))).await {

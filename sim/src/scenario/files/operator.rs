@@ -286,9 +286,8 @@ async fn flatten(workload: &Workload, view: &View) -> Option<()> {
 
 /// Grows or shrinks a share, but never below its first size.
 pub(super) async fn resize(workload: &Workload, view: &View, random: &mut Random) -> Option<()> {
-    let (name, size_bytes) = (view.name.clone(), SHARE_BYTES * (1 + random.below(4)));
-    let request = AdminRequest::ResizeDisk { name, size_bytes };
-    workload.console.retry(&request).await.done()?;
+    let size_bytes = SHARE_BYTES * (1 + random.below(4));
+    workload.console.resize(&view.name, size_bytes).await?;
     workload.count("resize");
     Some(())
 }

@@ -83,15 +83,6 @@ fn creation(caller: &Caller, tenant: &str, suffix: &str, size_bytes: u64) -> Ten
     }
 }
 
-fn resize(disk: &DiskRecord, size_bytes: u64) -> AdminRequest {
-    AdminRequest::ResizeSeenDisk {
-        disk: disk.disk,
-        from_bytes: disk.size_bytes,
-        generation: disk.generation,
-        size_bytes,
-    }
-}
-
 fn quota(bytes: u64) -> TenantEdit {
     TenantEdit {
         quota_bytes: Edit::Set(bytes),
@@ -228,7 +219,7 @@ impl Tenant {
         let request = match (disks.iter().find(|disk| disk.name == name), random.below(3)) {
             (None, _) => AdminRequest::Tenancy(creation(caller, &self.name, &suffix, size_bytes)),
             (Some(disk), 0) => AdminRequest::DeleteDiskById { disk: disk.disk },
-            (Some(disk), _) => resize(disk, size_bytes),
+            (Some(disk), _) => AdminRequest::resize_disk(disk, size_bytes),
         };
         self.attempt(caller, request).await;
     }
@@ -282,9 +273,8 @@ impl Tenant {
                 range,
                 tenant: None,
             }),
-            4 => resize(victim, 2 * MIB),
-            5 => AdminRequest::DeleteDisk { name },
-            6 => AdminRequest::DeleteDiskById { disk },
+            4 => AdminRequest::resize_disk(victim, 2 * MIB),
+            5 | 6 => AdminRequest::DeleteDiskById { disk },
             7 => tenancy(TenancyRequest::DeleteUnattachedDisk { name, disk }),
             8 => {
                 let description = Some("taken".into());

@@ -8,9 +8,9 @@ use hedgerow_protocol::{
     AccessRequest, AdminRequest, BackupAction, BackupRequest, BackupScheduleRequest, BackupSubject,
     BucketChange, BucketRef, BucketRequest, BucketTransfer, DamageCursor, DamageRequest,
     DestinationRequest, DiskDeletion, DiskEdit, Edit, KmsRequest, MirrorAction, MirrorRequest,
-    NewAccessKey, NewClone, PkiRequest, PlacementRule, Policy, PolicyChange, PoolChange,
-    RecoveryRequest, Residence, Role, ScrubAction, SnapshotRef, SnapshotRequest, TenancyRequest,
-    TokenGrant, TrashEntry, TrashId, TrashRequest,
+    NewAccessKey, NewClone, PkiRequest, PlacementRule, PolicyChange, PoolChange, RecoveryRequest,
+    Residence, Role, ScrubAction, SnapshotRef, SnapshotRequest, TenancyRequest, TokenGrant,
+    TrashEntry, TrashId, TrashRequest,
 };
 use serde_json::Value;
 
@@ -132,45 +132,18 @@ fn placement(rule: PlacementRule) -> &'static str {
     }
 }
 
-fn creation(name: &str, size_bytes: u64, policy: &Policy) -> Description {
-    Description::named("disk.create", name)
-        .with("size_bytes", size_bytes)
-        .with("replication_factor", policy.replication_factor)
-        .with("placement", placement(policy.placement))
-        .with("residence", policy.residence.name())
-        .with("block_size", policy.block_size)
-        .flag("compression", policy.compression)
-        .flag("deduplication", policy.deduplication)
-        .flag(
-            "encryption",
-            policy.encryption != hedgerow_protocol::Encryption::None,
-        )
-        .flag("client_cache", policy.client_cache)
-}
-
 /// `None` for a read of metadata, and for the bookkeeping of idempotency keys and webhook deliveries.
 #[rustfmt::skip] // One arm a line or two reads as a table.
 pub(in crate::admin) fn describe(request: &AdminRequest) -> Option<Description> {
     use AdminRequest as R;
     let on_disk = |action, disk: &VirtualDiskId| Description::new(action, Target::Disk(*disk));
-    let on_name = |action, name: &str| Description::new(action, Target::DiskNamed(name.into()));
     let on_node = |action, node: &str| Description::new(action, Target::Node(node.into()));
     let on_url = |(action, url): (_, String)| Description::named(action, url);
     Some(match request {
-        R::CreateDisk { name, size_bytes, policy, .. } => creation(name, *size_bytes, policy),
-        R::CreateDiskWithOptions { name, size_bytes, policy, protected, .. } =>
-            creation(name, *size_bytes, policy).flag("protected", *protected),
-        R::CreateDiskInDataCentres { name, size_bytes, policy, protected, data_centres, .. } =>
-            creation(name, *size_bytes, policy)
-                .flag("protected", *protected)
-                .with("data_centres", data_centres.join(",")),
-        R::ResizeDisk { name, size_bytes } =>
-            on_name("disk.resize", name).with("size_bytes", size_bytes),
         R::ResizeSeenDisk { disk, from_bytes, size_bytes, .. } => on_disk("disk.resize", disk)
             .with("size_bytes", size_bytes)
             .with("from_bytes", from_bytes),
         R::RenameDisk { disk, name, .. } => on_disk("disk.rename", disk).with("to", name),
-        R::DeleteDisk { name } => Description::named("disk.delete", name),
         R::DeleteDiskById { disk } => on_disk("disk.delete", disk),
         R::SetDiskOptions { disk, protected, .. } =>
             on_disk("disk.set", disk).given("protected", *protected),
@@ -214,12 +187,13 @@ pub(in crate::admin) fn describe(request: &AdminRequest) -> Option<Description> 
         R::Monitoring(request) => return request.describe().map(on_url),
         R::Alerts(request) => return request.describe().map(on_url),
         R::ListDisks | R::ShowDisk { .. } | R::ReportDisk { .. } | R::ReportDisks
-        | R::Status | R::StatusInFull | R::ReportCluster | R::ReportHealth | R::ReportLevels
+        | R::Status | R::ReportCluster | R::ReportHealth | R::ReportLevels
         | R::ReportSettings | R::ReportNode { .. } | R::RemoveNode { check_only: true, .. }
         | R::ReportSavings { .. } | R::ReportDrives { .. } | R::Paths(_) | R::ShareLocks(_)
         | R::Scrub { action: ScrubAction::Follow { .. } | ScrubAction::Latest, .. }
         | R::ReportRefusedHosts | R::ListShards | R::ShowSplit | R::Metrics(_)
-        | R::WithErrorCodes { .. } | R::Conditional { .. } => return None,
+        | R::Removed0(_) | R::Removed3(_) | R::Removed4(_) | R::Removed8(_) | R::Removed14(_)
+        | R::Removed23(_) | R::WithErrorCodes { .. } | R::Conditional { .. } => return None,
     })
 }
 

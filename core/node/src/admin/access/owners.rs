@@ -115,7 +115,6 @@ fn of_mirrors(request: &MirrorRequest) -> Vec<Subject> {
 fn beside_target(request: &AdminRequest) -> Vec<Subject> {
     use AdminRequest as R;
     match request {
-        R::DeleteDisk { name } => vec![Subject::DiskNamed(name.clone())],
         R::Damage(request) => match &**request {
             DamageRequest::Dismiss { disk } => vec![Subject::DiskNamed(disk.clone())],
             _ => Vec::new(),

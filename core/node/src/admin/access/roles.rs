@@ -64,20 +64,14 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Paths(_) => Allowed::OperatorsAndTenants,
         // The names of files are data.
         R::ShareLocks(_) => Allowed::OperatorsAndTenants,
-        R::CreateDisk { .. }
-        | R::CreateDiskWithOptions { .. }
-        | R::CreateDiskInDataCentres { .. }
-        | R::ResizeDisk { .. }
-        | R::ResizeSeenDisk { .. }
+        R::ResizeSeenDisk { .. }
         | R::RenameDisk { .. }
-        | R::DeleteDisk { .. }
         | R::DeleteDiskById { .. }
         | R::SetDiskOptions { .. }
         | R::SetPolicy(_) => Allowed::OperatorsAndTenants,
         // The hosts of a deleted disk may be another tenant's.
         R::AdmitClients { .. } => Allowed::Operators,
         R::Status
-        | R::StatusInFull
         | R::ReportCluster
         | R::ReportHealth
         | R::ReportSavings { disk: None }
@@ -101,7 +95,13 @@ fn allowed(request: &AdminRequest) -> Allowed {
         R::Finalise { .. }
         | R::SetSettings { .. }
         | R::WithErrorCodes { .. }
-        | R::Conditional { .. } => Allowed::Admins,
+        | R::Conditional { .. }
+        | R::Removed0(_)
+        | R::Removed3(_)
+        | R::Removed4(_)
+        | R::Removed8(_)
+        | R::Removed14(_)
+        | R::Removed23(_) => Allowed::Admins,
         R::Access(request) => allowed_access(request),
         R::Tenancy(request) => allowed_tenancy(request),
         R::Trash(request) => allowed_trash(request),
@@ -392,7 +392,7 @@ mod tests {
             ("aovt", R::Access(AccessRequest::Audit(AuditQuery::default()))),
             ("aovt", R::Access(AccessRequest::Tasks(TaskQuery::default()))),
             ("ao t", R::DeleteDiskById { disk }),
-            ("ao t", R::ResizeDisk { name: name(), size_bytes: 1 }),
+            ("ao t", R::RenameDisk { disk, revision: 0, name: name() }),
             ("ao  ", R::AdmitClients { disk, clients: None }),
             ("ao t", R::Tenancy(TenancyRequest::DeleteUnattachedDisk { name: name(), disk })),
             ("aov ", R::ReportHealth),

@@ -96,16 +96,6 @@ fn check_as_seen(entry: &DiskEntry, seen: &DiskDeletion) -> Result<(), AdminErro
 }
 
 impl Disks {
-    /// Answers `DeleteDisk`.
-    pub(in crate::admin) async fn delete_named(
-        &self,
-        caller: &Principal,
-        name: &str,
-    ) -> Result<AdminReply, AdminError> {
-        let record = self.lookup.find_for(caller.tenant(), name).await?;
-        self.delete_by_id(caller, record.disk).await
-    }
-
     /// Answers `DeleteDiskById`, which cannot say that it is forced.
     pub(in crate::admin) async fn delete_by_id(
         &self,

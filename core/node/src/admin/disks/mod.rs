@@ -24,17 +24,15 @@ mod shares;
 mod tenancy;
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::future::join_all;
 use hedgerow_env::{Env, TenantId, VirtualDiskId};
-use hedgerow_net::{GroupClient, Peer};
+use hedgerow_net::GroupClient;
 use hedgerow_pages::root::DESCRIPTION_BYTES_MAX;
 use hedgerow_protocol::{
     AdminReply, DEFAULT_CONTAINER_BYTES, DiskOptions, DiskRecord, DiskReport, DiskTenancy,
-    DiskView, NewDisk, NodeRecord, NodeState, Policy, RefusalKind, Roles, RootCommand,
-    TAG_DATA_CENTRES, TAG_DISK_ANCESTRY, TAG_DISK_REPLICATION, TAG_DISK_SHARE, TAG_DISK_TENANCY,
-    TenancyCommand, Topology, check_disk_name,
+    DiskView, NewDisk, NodeRecord, NodeState, Policy, RefusalKind, RootCommand, TAG_DATA_CENTRES,
+    TAG_DISK_ANCESTRY, TAG_DISK_REPLICATION, TAG_DISK_SHARE, TAG_DISK_TENANCY, TenancyCommand,
+    Topology, check_disk_name,
 };
 use hedgerow_proxy::Volumes;
 
@@ -51,14 +49,12 @@ use crate::admin::lookup::Lookup;
 use crate::admin::secrets::Secrets;
 use crate::admin::survey::Surveyor;
 use crate::admin::tasks::Tasks;
-use crate::control::{AdminError, HEALTH_TIMEOUT, Pending};
+use crate::control::{AdminError, Pending};
 
 /// Largest size of a disk: container indices have 32 bits; 1 EiB leaves room.
 const DISK_BYTES_MAX: u64 = 1 << 60;
 /// Limit on the estimated size of a reply that lists disks: three quarters of an RPC message.
 const LIST_REPLY_BYTES_MAX: usize = 6 << 20;
-/// A node of feature level 1 refreshes its list of disks once a second.
-const OLD_PORTAL_DELAY: Duration = Duration::from_millis(1200);
 
 /// Creates, changes, deletes and reports on disks.
 pub(crate) struct Disks {
@@ -165,22 +161,6 @@ fn check_fits(bytes: usize) -> Result<(), AdminError> {
     Ok(())
 }
 
-/// A disk without options is created by the command that every feature level knows. From level 2
-/// on, the root gives it its cluster-unique identity under either command.
-fn create_command(new: NewDisk) -> RootCommand {
-    if new.options != DiskOptions::default() {
-        return RootCommand::CreateDiskWithOptions(new);
-    }
-    RootCommand::CreateDisk {
-        nonce: new.nonce,
-        name: new.name,
-        size_bytes: new.size_bytes,
-        container_bytes: new.container_bytes,
-        policy: new.policy,
-        description: new.description,
-    }
-}
-
 /// What [`Disks`] is built from.
 pub(super) struct Parts<'a> {
     pub(super) cluster: &'a Arc<ClusterClient>,
@@ -235,7 +215,7 @@ impl Disks {
                     disk: Box::new(new),
                     tenancy: Box::new(tenancy),
                 }),
-                true => create_command(new),
+                true => RootCommand::CreateDiskWithOptions(new),
             };
             let record = self.cluster.disk_command(command).await?;
             Box::pin(self.holders.prepare_keys(&record)).await;
@@ -268,21 +248,6 @@ impl Disks {
             return Err(AdminError::invalid(text));
         }
         Ok(())
-    }
-
-    /// Waits until nodes of feature level 1 export a new disk. Later ones look it up on demand.
-    async fn wait_for_old_portals(&self) {
-        let topology = self.cluster.known_topology().await;
-        let nodes = topology.nodes.iter();
-        let levels = nodes
-            .filter(|node| node.state == NodeState::Up && node.roles.contains(Roles::PROXY))
-            .map(|node| async move {
-                let peer = Peer::new(node.address.clone(), node.node);
-                self.groups.node_level(&peer, HEALTH_TIMEOUT).await
-            });
-        if join_all(levels).await.contains(&Some(1)) {
-            self.env.sleep(OLD_PORTAL_DELAY).await;
-        }
     }
 
     pub(super) async fn set_options(

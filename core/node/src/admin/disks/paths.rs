@@ -27,10 +27,12 @@ impl Disks {
         owner: Option<TenantId>,
         request: PathRequest,
     ) -> Result<PathReply, AdminError> {
-        let (PathRequest::Ports(name)
-        | PathRequest::RankedPorts(name)
-        | PathRequest::Reservations(name)
-        | PathRequest::ClearReservations { name, .. }) = &request;
+        let name = match &request {
+            PathRequest::RankedPorts(name)
+            | PathRequest::Reservations(name)
+            | PathRequest::ClearReservations { name, .. } => name,
+            PathRequest::Removed0(removed) => match *removed {},
+        };
         let mut listed = self.groups.disk_entries(Some(name), GROUP_TIMEOUT).await?;
         let entry = listed.entries.pop().filter(|one| owns(owner, &one.record));
         let entry = entry.ok_or_else(|| no_such_disk(name))?;
@@ -40,9 +42,6 @@ impl Disks {
         }
         let client = PathClient::new(self.env.clone(), self.groups.clone());
         match request {
-            PathRequest::Ports(_) => Ok(PathReply::Ports(
-                self.ports(&client, &entry, &listed).await?,
-            )),
             PathRequest::RankedPorts(_) => {
                 let ports = self.ports(&client, &entry, &listed).await?;
                 Ok(rank(ports, &entry.record, listed.feature_level))

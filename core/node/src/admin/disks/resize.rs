@@ -67,19 +67,6 @@ impl Drop for ClearingGuard {
 }
 
 impl Disks {
-    /// Resizes the disk `name` from whatever size it has now.
-    pub(in crate::admin) async fn resize_named(
-        self: &Arc<Self>,
-        owner: Option<TenantId>,
-        name: &str,
-        size_bytes: u64,
-    ) -> Result<AdminReply, AdminError> {
-        let record = self.lookup.find_for(owner, name).await?;
-        check_size(size_bytes, record.policy.block_size)?;
-        let seen = (self.shown_size(&record).await?, record.generation);
-        self.resize(owner, record.disk, seen, size_bytes).await
-    }
-
     /// Gives a disk that is as the requester saw it (size and generation) its new size.
     pub(in crate::admin) async fn resize_seen(
         self: &Arc<Self>,

@@ -8,9 +8,8 @@ use std::slice;
 
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    AdminReply, DiskEdit, DiskEntry, DiskRecord, NewDisk, RefusalKind, SHARE_ADDRESS_BYTES,
-    ShareEdit, ShareQuery, ShareShape, ShareStatus, ShareSummary, TAG_SECURE_EXPORTS,
-    check_share_size,
+    AdminReply, DiskEdit, DiskEntry, NewDisk, RefusalKind, SHARE_ADDRESS_BYTES, ShareEdit,
+    ShareQuery, ShareShape, ShareStatus, ShareSummary, TAG_SECURE_EXPORTS, check_share_size,
 };
 
 use super::Disks;
@@ -82,13 +81,6 @@ impl Disks {
         }
         let shares = self.lookup.ask_shares(ShareQuery::Of(disks)).await?;
         Ok(shares.into_iter().map(|one| (one.disk, one)).collect())
-    }
-
-    /// The size that operators see of a disk.
-    pub(super) async fn shown_size(&self, record: &DiskRecord) -> Result<u64, AdminError> {
-        let disk = (record.size_bytes == SHARE_ADDRESS_BYTES).then_some(record.disk);
-        let share = self.shares_among(Vec::from_iter(disk)).await?.pop_first();
-        Ok(share.map_or(record.size_bytes, |(_, share)| share.size_bytes))
     }
 
     /// Gives the shares their sizes in a reply that has only records.

@@ -112,25 +112,13 @@ impl Holders {
         action: HolderAction,
         timeout: Duration,
     ) -> HolderReply {
-        let request = |action| {
-            let (disk, name) = (holder.disk, holder.name.clone());
-            NodeRequest::Holder(HolderRequest { disk, name, action })
-        };
-        if let HolderAction::Fill { offset, data } = action.clone() {
-            let sent = self
-                .send_to_holder(holder.node, &request(action), true, timeout)
-                .await;
-            return match sent {
-                // An older node takes the same bytes as a plain write.
-                Err(CallError::Older { .. }) => {
-                    let write = request(HolderAction::Write { offset, data });
-                    self.call_holder(holder.node, &write, true, timeout).await
-                }
-                sent => sent.unwrap_or_else(unanswered),
-            };
-        }
-        let is_bulk = matches!(action, HolderAction::Write { .. });
-        (self.call_holder(holder.node, &request(action), is_bulk, timeout)).await
+        let is_bulk = matches!(
+            action,
+            HolderAction::Write { .. } | HolderAction::Fill { .. }
+        );
+        let (disk, name) = (holder.disk, holder.name.clone());
+        let request = NodeRequest::Holder(HolderRequest { disk, name, action });
+        (self.call_holder(holder.node, &request, is_bulk, timeout)).await
     }
 
     /// Sends `node` a request that is answered with a [`HolderReply`].
@@ -161,10 +149,6 @@ impl Holders {
         let options = match is_bulk {
             true => CallOptions::within(timeout),
             false => CallOptions::urgent(timeout),
-        };
-        let options = CallOptions {
-            least_version: request.since_version(),
-            ..options
         };
         let (peer, service) = (Peer::new(address, node), ServiceId(SERVICE_NODE));
         let message = Message::new(encode(request), Bytes::new());

@@ -9,8 +9,6 @@ use hedgerow_protocol::{
 };
 
 use super::AdminService;
-use crate::admin::cluster::check_extensions;
-use crate::admin::disks::Creation;
 use crate::control::{AdminError, Pending, match_boxed};
 
 impl AdminService {
@@ -28,33 +26,11 @@ impl AdminService {
         let owner = caller.tenant();
         match_boxed!(request {
             // Disks.
-            R::CreateDisk { nonce, name, size_bytes, policy, description } => {
-                let disk = (nonce, name, size_bytes);
-                let creation = Creation::older(disk, &policy, description, false, Vec::new());
-                self.disks.create_and_view(owner, creation).await
-            },
-            R::CreateDiskWithOptions {
-                nonce, name, size_bytes, policy, description, protected, extensions,
-            } => {
-                check_extensions(&extensions)?;
-                let disk = (nonce, name, size_bytes);
-                let creation = Creation::older(disk, &policy, description, protected, Vec::new());
-                self.disks.create_and_report(owner, creation).await
-            },
-            R::CreateDiskInDataCentres {
-                nonce, name, size_bytes, policy, description, protected, data_centres,
-            } => {
-                let disk = (nonce, name, size_bytes);
-                let creation = Creation::older(disk, &policy, description, protected, data_centres);
-                self.disks.create_and_report(owner, creation).await
-            },
             R::ListDisks => self.disks.list(owner).await,
             R::ShowDisk { name } => self.disks.show(owner, &name).await,
             R::ReportDisks => self.disks.report_disks(owner).await,
             R::ReportDisk { name } => self.disks.report_disk(owner, &name).await,
             R::ReportSavings { disk } => self.surveyor.report_savings(owner, disk.as_deref()).await,
-            R::ResizeDisk { name, size_bytes } =>
-                self.disks.resize_named(owner, &name, size_bytes).await,
             R::ResizeSeenDisk { disk, from_bytes, generation, size_bytes } =>
                 self.disks.resize_seen(owner, disk, (from_bytes, generation), size_bytes).await,
             R::SetDiskOptions { disk, revision, protected, extensions } =>
@@ -63,12 +39,10 @@ impl AdminService {
                 self.disks.rename_disk(owner, disk, revision, name).await,
             R::SetPolicy(change) => self.disks.set_policy(owner, change).await,
             R::AdmitClients { disk, clients } => self.disks.admit(disk, clients).await,
-            R::DeleteDisk { name } => self.disks.delete_named(caller, &name).await,
             R::DeleteDiskById { disk } => self.disks.delete_by_id(caller, disk).await,
 
             // The cluster.
             R::Status => Ok(Reply::Status(self.health.status().await?.status.view)),
-            R::StatusInFull => Ok(Reply::StatusInFull(self.health.status().await?.status)),
             R::ReportCluster => Ok(Reply::ClusterReport(self.health.health().await?.cluster)),
             R::ReportHealth => Ok(Reply::HealthReport(self.health.health().await?.into())),
             R::ReportLevels => Ok(Reply::LevelReport(self.nodes.levels().await?)),

@@ -360,12 +360,6 @@ impl AdminEndpoint {
             });
             let stopping = |_| Refusal::new(RefusalCode::Internal, "the node is stopping");
             let mut reply = answered.await.map_err(stopping)?;
-            if let AdminReply::Access(reply) = &mut reply
-                && let AccessReply::Tasks(tasks) = &mut **reply
-            {
-                // An older client could not decode the list.
-                tasks.retain(|task| task.work.since_version() <= caller.version);
-            }
             if let AdminReply::RefusedWithCode { kind, .. } = &mut reply
                 && caller.version < hedgerow_protocol::RefusalKind::CASES_SINCE_VERSION
             {

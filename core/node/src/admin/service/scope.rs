@@ -137,16 +137,11 @@ impl AdminService {
         let owner = Some(tenant);
         match request {
             // The handlers of these are given the owner, and confine it.
-            R::CreateDisk { .. }
-            | R::CreateDiskWithOptions { .. }
-            | R::CreateDiskInDataCentres { .. }
-            | R::ListDisks
+            R::ListDisks
             | R::ShowDisk { .. }
             | R::ReportDisks
             | R::ReportDisk { .. }
-            | R::ResizeDisk { .. }
             | R::RenameDisk { .. }
-            | R::DeleteDisk { .. }
             | R::DeleteDiskById { .. }
             | R::Access(_)
             | R::Buckets(_)
@@ -169,7 +164,6 @@ impl AdminService {
             }
             R::ReportSavings { disk: None }
             | R::Status
-            | R::StatusInFull
             | R::ReportCluster
             | R::ReportHealth
             | R::ReportLevels
@@ -198,6 +192,12 @@ impl AdminService {
             | R::Monitoring(_)
             | R::Pairs(_)
             | R::Peers(_)
+            | R::Removed0(_)
+            | R::Removed3(_)
+            | R::Removed4(_)
+            | R::Removed8(_)
+            | R::Removed14(_)
+            | R::Removed23(_)
             | R::Pki(_)
             | R::Conditional { .. }
             | R::WithErrorCodes { .. } => Err(forbidden()),

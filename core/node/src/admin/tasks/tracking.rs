@@ -65,7 +65,7 @@ impl TaskEffect {
                 ScrubAction::Latest => return None,
             },
             R::SplitShard { .. } => Self::Split,
-            R::ResizeDisk { size_bytes, .. } | R::ResizeSeenDisk { size_bytes, .. } => {
+            R::ResizeSeenDisk { size_bytes, .. } => {
                 let disk = disk.filter(|disk| !disk.options.is_share());
                 let before = disk.filter(|disk| *size_bytes <= disk.record.size_bytes)?;
                 Self::Shrink {

@@ -39,7 +39,9 @@ async fn a_disk_in_use_needs_force_and_comes_back_with_every_acknowledged_write(
     host.write(0, &[1, 2]).await;
     let monday = snapshot(&admin, "db", "monday").await;
     assert_eq!(code(admin.delete_disk(&disk).await), ErrorCode::InUse);
-    let old = AdminRequest::DeleteDisk { name: "db".into() };
+    let old = AdminRequest::DeleteDiskById {
+        disk: hedgerow_env::VirtualDiskId(disk.id),
+    };
     assert!(matches!(n1.node.admin(old).await, AdminReply::Refused(_)));
 
     host.write(1, &[3]).await;

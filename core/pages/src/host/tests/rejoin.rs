@@ -49,14 +49,6 @@ impl Service for NodeService {
         Box::pin(async move {
             let reply = match decode::<NodeRequest>(&request.head).unwrap() {
                 NodeRequest::Heartbeat { .. } => NodeReply::Alive,
-                NodeRequest::Table { known } => NodeReply::Table(directory.newer_table(known)),
-                NodeRequest::Topology { known } => {
-                    NodeReply::Topology(directory.newer_topology(known))
-                }
-                NodeRequest::News { table, topology } => NodeReply::News {
-                    table: directory.newer_table(table),
-                    topology: directory.newer_topology(topology),
-                },
                 NodeRequest::Updates {
                     table,
                     topology,

@@ -29,7 +29,6 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use hedgerow_env::Random;
 use hedgerow_nvme::host::{Command, HostError};
-use hedgerow_protocol::AdminRequest;
 
 use self::host::Host;
 use self::mishap::Schedule;
@@ -234,9 +233,7 @@ async fn resize_from_time_to_time(workload: Arc<Workload>) {
 /// Returns the new size in bytes, if it was confirmed.
 async fn resize(workload: &Workload, step: u64) -> Option<u64> {
     let size_bytes = 2 * CONTAINER_BYTES + CONTAINER_BYTES / RESIZES * step;
-    let name = DISK.into();
-    let request = AdminRequest::ResizeDisk { name, size_bytes };
-    workload.console.retry(&request).await.done()?;
+    workload.console.resize(DISK, size_bytes).await?;
     workload.count("resize");
     Some(size_bytes)
 }

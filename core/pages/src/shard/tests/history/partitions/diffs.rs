@@ -76,10 +76,8 @@ fn a_diff_over_unchanged_rows_takes_bounded_steps() {
 }
 
 #[test]
-fn a_diff_needs_version_23_and_a_base_of_the_same_disk() {
+fn a_diff_needs_a_base_of_the_same_disk() {
     let query = diff_query(&[snapshot(1, 2)], &[snapshot(2, 2)], Bytes::new(), 0);
     let answer = with_rows("a=1").read(&query);
     assert!(matches!(answer, Err(ShardRefusal::Malformed { .. })));
-    let request = GroupBody::Shard(ShardRequest::Rows(Box::new(query)));
-    assert_eq!(request.since_version(), 23);
 }
