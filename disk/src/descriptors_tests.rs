@@ -3,9 +3,10 @@
 use futures_util::future::join;
 
 use super::*;
+use crate::Store;
+use crate::sorted::{SortedConfig, SortedFile};
 use crate::store::tests::{check, config, name, open, put};
 use crate::testing::{ProcessDisk, World};
-use crate::{Store, VerifiedConfig, VerifiedFile};
 
 /// About 25 segments.
 const BLOBS: u64 = 300;
@@ -87,13 +88,13 @@ fn idle_segment_files_are_closed_when_descriptors_run_out() {
 }
 
 #[test]
-fn a_verified_file_and_a_reserve_wait_for_descriptors() {
+fn a_sorted_file_and_a_reserve_wait_for_descriptors() {
     let world = World::new(4);
     let (disk, env) = ProcessDisk::above(&world.env());
     disk.limit_descriptors(Some(0));
     world.run(async move {
         let reserve = crate::Reserve::new(&env, "pages/reserve".to_owned(), 4096);
-        let opening = VerifiedFile::open(&env, "pages/state", VerifiedConfig::default());
+        let opening = SortedFile::create(&env, "pages/state", SortedConfig::default());
         let relief = async {
             env.sleep(Duration::from_secs(30)).await;
             disk.limit_descriptors(None);

@@ -1,4 +1,4 @@
-//! Local storage of one pool: superblock, journal, extent store, and verified pages for Pages.
+//! Local storage of one pool: superblock, journal, extent store, and sorted files for Pages.
 //!
 //! Everything is written against the [`hedgerow_env::Disk`] seam and runs unchanged in the
 //! simulator; `os` alone touches the operating system.
@@ -18,6 +18,7 @@ pub mod descriptors;
 mod direct;
 mod extent;
 mod file_check;
+mod file_error;
 mod grains;
 mod incarnation;
 mod index;
@@ -29,6 +30,7 @@ mod progress_log;
 mod ranged_read;
 mod read_around;
 mod replay;
+mod reserve;
 mod room;
 mod scrub;
 pub mod sorted;
@@ -49,6 +51,7 @@ mod verify;
 pub use aligned_file::AlignedFile;
 pub use extent::ExtentConfig;
 pub use file_check::{Checked, Finding};
+pub use file_error::FileError;
 pub use incarnation::Incarnation;
 pub use index::cache::Cache as MemoryCache;
 pub use journal::{
@@ -57,6 +60,7 @@ pub use journal::{
 };
 pub use journal_place::{JournalPlace, other_journals};
 pub use ranged_read::HeldBlob;
+pub use reserve::Reserve;
 pub use room::{Others, WriteClass};
 pub use store::{
     BLOB_BYTES_MAX, BLOB_HEADER_BYTES_MAX, BLOBS_PAGE_MAX, ReadError, ScrubReport, Store,
@@ -69,4 +73,6 @@ pub use structures::{StructureCursor, StructureReport};
 pub use superblock::{
     JournalGeometry, PeerKnowledge, Superblock, SuperblockContent, SuperblockError,
 };
-pub use verified::{PAGE_BYTES, Reserve, VerifiedConfig, VerifiedError, VerifiedFile};
+
+/// Bytes of a page in the files of Pages' states.
+pub const PAGE_BYTES: usize = 4096;

@@ -6,8 +6,10 @@
 
 mod disk;
 mod process_disk;
+mod verified_writer;
 mod world;
 
 pub use disk::FaultDisk;
 pub use process_disk::ProcessDisk;
+pub use verified_writer::VerifiedWriter;
 pub use world::World;

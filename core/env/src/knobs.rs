@@ -195,19 +195,13 @@ knobs! {
     OpenChunks = ("open-chunks", 16),
     /// Chunks that a truncation trims in its own transaction.
     TrimmedChunks = ("trimmed-chunks", 1),
-    /// Rows in one step of a large commit of a replica's state.
-    PieceRows = ("piece-rows", 16),
     /// Rows from which a state is spooled for a transfer, and its log archived for absent followers.
     LargeStateRows = ("large-state-rows", 1),
     /// Rows that one step counts of a shard from before feature level 13.
     CountStep = ("count-step", 16),
     /// Segments from which a pool keeps a dead log.
     DeadLogSegments = ("dead-log-segments", 1),
-    /// Rows that the state of a replica must have lost before its file is compacted.
-    CompactedRows = ("compacted-rows", 16),
-    /// Rows above which a leader hands its group over before it compacts its state.
-    LeaderRows = ("leader-rows", 1),
-    /// Bytes in one table of a sorted run, and in one step of a conversion to runs.
+    /// Bytes in one table of a sorted run.
     RunTableBytes = ("run-table-bytes", 4_096),
     /// The bytes from which a bucket's write is coded as it arrives.
     CodedWriteBytes = ("coded-write-bytes", 512),

@@ -76,7 +76,7 @@ phases! {
     Compaction = "compaction",
     /// A Raft replica that makes its state durable.
     Checkpoint = "checkpoint",
-    /// A file of Pages' state that writes pages back from its log.
+    /// A file of Pages' state that syncs the pages of its commits, and then writes its root.
     WriteBack = "page write-back",
     /// A Raft replica that sends a snapshot.
     SnapshotSend = "snapshot send",

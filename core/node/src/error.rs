@@ -10,6 +10,7 @@ use hedgerow_hblock::{HBlockError, StoreFault};
 use hedgerow_iscsi::ServerError;
 use hedgerow_net::NetError;
 use hedgerow_pages::StateError;
+use hedgerow_pages::import::ImportError;
 use hedgerow_pages::raft::HostError;
 
 use crate::config::check::ConfigError;
@@ -32,6 +33,9 @@ pub enum NodeError {
     /// A pool is empty or missing where a store is expected; nothing was written to it.
     #[error("{0}")]
     PoolMissing(String),
+    /// The metadata of an older release cannot be converted.
+    #[error(transparent)]
+    Import(#[from] ImportError),
     /// The address cannot be listened at.
     #[error("rpc: {0}")]
     Rpc(#[from] NetError),
@@ -158,7 +162,9 @@ pub(crate) fn of_start(error: &NodeError) -> HaltReason {
         NodeError::Superseded(_) => HaltReason::Removed(text),
         NodeError::Roles(error) => of_roles(error),
         NodeError::Store(error) => named(store_failed(error), text),
+        NodeError::Import(ImportError::Disk(error)) => named(is_failure(error), text),
         NodeError::Configuration(_)
+        | NodeError::Import(ImportError::NoRoom { .. })
         | NodeError::PoolMissing(_)
         | NodeError::Rpc(_)
         | NodeError::Recovery(_) => HaltReason::CannotServe(text),
@@ -195,6 +201,7 @@ pub(crate) fn is_of_one_pool(error: &NodeError) -> bool {
         NodeError::Store(_) => true,
         NodeError::Configuration(_)
         | NodeError::Rpc(_)
+        | NodeError::Import(_)
         | NodeError::Roles(_)
         | NodeError::Recovery(_)
         | NodeError::Superseded(_) => false,

@@ -13,30 +13,21 @@ use std::time::Duration;
 use hedgerow_disk::{Others, Store};
 use hedgerow_env::{DiskError, Env, OpenMode, event};
 use hedgerow_pages::repair::RESERVE_NAME;
-use hedgerow_pages::store::RUNS_SUFFIX;
 
-/// Pause between two looks. A state doubles far more slowly than that.
+/// Pause between two looks.
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
-/// A state file doubles at most until it has a whole region of redb's, and then grows by regions, two
-/// at once at the most (redb 4: 4 GiB each).
-const GROWTH_MAX: u64 = 8 << 30;
-/// What a replica needs that starts here: an empty state with its logs.
+/// What a replica needs that starts here.
 const NEW_REPLICA_BYTES: u64 = 4 << 20;
 
 /// A file of sorted runs grows by a commit or a step of a merge at a time, and so by less than this
 /// between two looks.
-const RUNS_GROWTH_MAX: u64 = 16 << 20;
+const GROWTH_MAX: u64 = 16 << 20;
 
 /// What `files`, each with its length, use and may want next: each may grow, a snapshot as large as the
 /// largest may arrive, and a replica may start.
 fn need(files: &[(String, u64)]) -> Others {
     let growing = files.iter().filter(|(name, _)| name != RESERVE_NAME);
-    let growth = growing
-        .clone()
-        .map(|(name, length)| match name.ends_with(RUNS_SUFFIX) {
-            true => RUNS_GROWTH_MAX.min(*length),
-            false => GROWTH_MAX.min(*length),
-        });
+    let growth = growing.clone().map(|(_, length)| GROWTH_MAX.min(*length));
     let snapshot = growing.map(|(_, length)| *length).max().unwrap_or(0);
     Others {
         used_bytes: files.iter().map(|(_, length)| length).sum(),
@@ -87,11 +78,14 @@ mod tests {
     }
 
     #[test]
-    fn room_is_kept_for_every_b_tree_to_double() {
-        let files = [("a.state", 256), ("b.state", 64), (RESERVE_NAME, 32)];
-        assert_eq!(need_mib(&files), (352, 320 + 256 + 4));
+    fn room_is_kept_for_every_state_to_grow_and_for_a_snapshot() {
+        let files = [
+            ("a.state.runs", 256),
+            ("b.state.runs", 8),
+            (RESERVE_NAME, 32),
+        ];
+        assert_eq!(need_mib(&files), (296, 16 + 8 + 256 + 4));
         assert_eq!(need_mib(&[]), (0, 4));
-        assert_eq!(need_mib(&[("a.state", 20 << 10)]).1, (28 << 10) + 4);
     }
 
     #[test]

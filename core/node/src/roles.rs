@@ -123,7 +123,7 @@ impl Running {
             damaged: recovery.damaged,
             directory: stores.metadata_directory(),
             timing: config.scale.raft(config.timing),
-            verified: config.scale.verified(),
+            reserve_bytes: config.scale.state_reserve_bytes(),
             machines: Arc::new(machine_of),
             addresses: Arc::new(move |member| directory.address_of(member.node)),
         })
@@ -138,11 +138,6 @@ impl Running {
         }
         let host = Arc::new(host);
         self.with(|parts| parts.pages = Some(Arc::clone(&host)));
-        let directory = Arc::clone(self.groups.directory());
-        let (env, pages) = (self.env.clone(), Arc::downgrade(&host));
-        let allowing =
-            crate::state_format::allow_sorted_runs(env, directory, system.clone(), pages);
-        self.env.spawn("state-format", allowing);
         let replicas: Arc<dyn Replicas> = host;
         let directory = Arc::clone(self.groups.directory());
         let service = GroupService::new(self.env.clone(), Arc::clone(&replicas), directory);

@@ -19,6 +19,7 @@ use crate::recovery::record;
 use crate::removal;
 use crate::roles::Running;
 use crate::rollback::peers::Peers;
+use crate::state_format;
 use crate::stores::Stores;
 
 /// The contacts begin with the root's members, of which there are at most five.
@@ -44,11 +45,14 @@ pub(crate) async fn open_stores(
         Stores::open_with(env, config, &options.pool_flash, takeover, options.recovery).await?;
     check_certified(&stores, options).await?;
     check_not_rolled_back(&stores)?;
-    if !options.recovery {
-        Box::pin(record::enter(env, &stores, &mut found)).await?;
-    } else if stores.cluster().is_none() {
+    if options.recovery && stores.cluster().is_none() {
         let text = "this node is in no cluster, so it has nothing to recover";
         return Err(NodeError::Recovery(text.into()));
+    }
+    let directory = stores.metadata_directory();
+    Box::pin(state_format::prepare(env, stores.system(), &directory)).await?;
+    if !options.recovery {
+        Box::pin(record::enter(env, &stores, &mut found)).await?;
     }
     Ok((Arc::new(stores), found))
 }

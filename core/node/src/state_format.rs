@@ -1,36 +1,54 @@
-//! Lets Pages use sorted runs once the cluster has their feature level.
+//! Brings a node's metadata into sorted runs, before anything opens it.
 //!
-//! Invariant: the first pool's superblock keeps older builds out before any state has that format. Such a
-//! build would not find the state, and would give its replica up.
-
-use std::sync::{Arc, Weak};
-use std::time::Duration;
+//! Invariants: without room for every import nothing is changed; the first pool's superblock keeps builds without
+//! sorted runs out before any state has that format, since such a build would not find the state and would give
+//! its replica up.
 
 use hedgerow_disk::Store;
 use hedgerow_env::Env;
-use hedgerow_net::Directory;
-use hedgerow_pages::host::PagesHost;
+use hedgerow_pages::import::Import;
 use hedgerow_protocol::LEVEL_SORTED_RUNS;
 
-/// Pause between two looks at the cluster's level.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+use crate::error::NodeError;
 
-pub(crate) async fn allow_sorted_runs(
-    env: Env,
-    directory: Arc<Directory>,
-    system: Store,
-    pages: Weak<PagesHost>,
-) {
+/// Imports the states of older releases in `directory`. `system` is the first pool.
+pub(crate) async fn prepare(env: &Env, system: &Store, directory: &str) -> Result<(), NodeError> {
+    let import = Import::plan(env, directory).await?;
     if system.superblock().content().feature_level < LEVEL_SORTED_RUNS.into() {
-        while directory.view().state.feature_level < LEVEL_SORTED_RUNS {
-            env.sleep(LOOK_PAUSE).await;
-        }
-        // A failure stops the pool, and the node with it.
-        if system.raise_level(LEVEL_SORTED_RUNS).await.is_err() {
-            return;
-        }
+        system.raise_level(LEVEL_SORTED_RUNS).await?;
     }
-    if let Some(pages) = pages.upgrade() {
-        pages.allow_sorted_runs();
+    Ok(import.run().await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_disk::StoreConfig;
+    use hedgerow_disk::testing::{VerifiedWriter, World};
+    use hedgerow_env::HaltReason;
+
+    use super::*;
+
+    #[test]
+    fn the_pool_keeps_its_level_until_there_is_room_for_the_import() {
+        let world = World::new(1);
+        let (env, disk) = (world.env(), world.disk().clone());
+        world.run(async move {
+            let opened = Store::open(&env, "pool", StoreConfig::small()).await;
+            let (system, _) = opened.unwrap();
+            let level = || system.superblock().content().feature_level;
+            let old = VerifiedWriter::new(&[]).store(&env, "pool/pages/g0-r1.state");
+            old.await.unwrap();
+            disk.limit(disk.used() + 4096);
+            let refusal = prepare(&env, &system, "pool/pages").await.unwrap_err();
+            let HaltReason::CannotServe(text) = refusal.halt_reason() else {
+                panic!("{refusal}");
+            };
+            assert!(text.starts_with("pool/pages: not enough space"), "{text}");
+            assert_eq!((level(), disk.paths("pool/pages/").len()), (0, 4));
+            disk.limit(u64::MAX);
+            prepare(&env, &system, "pool/pages").await.unwrap();
+            assert_eq!(level(), u32::from(LEVEL_SORTED_RUNS));
+            assert_eq!(disk.paths("pool/pages/"), ["pool/pages/g0-r1.state.runs"]);
+        });
     }
 }

@@ -245,8 +245,7 @@ impl Stores {
 
     /// The files of Pages' states.
     pub(crate) fn state_files(&self) -> hedgerow_pages::repair::StateFiles {
-        let (directory, verified) = (self.metadata_directory(), self.config.scale.verified());
-        hedgerow_pages::repair::StateFiles::new(self.env.clone(), directory, verified)
+        hedgerow_pages::repair::StateFiles::new(self.env.clone(), self.metadata_directory())
     }
 
     /// The cluster has `feature_level`, which may let the next start move the metadata.

@@ -145,8 +145,4 @@ pub trait GroupReplica: Send + Sync {
     fn quorum_latency(&self) -> Option<Duration> {
         None
     }
-    /// Whether its file is due for a long compaction, during which it applies nothing: it should not lead.
-    fn needs_pause(&self) -> bool {
-        false
-    }
 }

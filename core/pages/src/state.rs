@@ -100,14 +100,6 @@ pub trait Machine: Send + Sync {
     /// # Errors
     /// [`StateError::BuildTooOld`], or that the state cannot be read.
     fn check_level(&self, state: &dyn View) -> Result<(), StateError>;
-
-    /// The feature level that the group has committed in such a state.
-    ///
-    /// # Errors
-    /// The state cannot be read.
-    fn level(&self, _state: &dyn View) -> Result<u16, StateError> {
-        Ok(1)
-    }
 }
 
 /// A state in memory, for tests and models.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::block::{Block, Change, Decoded};
 use super::table::{Index, Table};
-use crate::VerifiedError;
+use crate::FileError;
 
 /// The order in which rows are returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl<'a> Cursor<'a> {
         run: &'a [Arc<Table>],
         bounds: &Bounds,
         direction: Direction,
-    ) -> Result<Option<Self>, VerifiedError> {
+    ) -> Result<Option<Self>, FileError> {
         // The first row at or above this key is the one to begin with, or lies just beyond it.
         let key = match direction {
             Direction::Ascending => Some(&bounds.from),
@@ -117,7 +117,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Moves to the next row. False if there is none within `bounds`.
-    pub(super) fn advance(&mut self, bounds: &Bounds) -> Result<bool, VerifiedError> {
+    pub(super) fn advance(&mut self, bounds: &Bounds) -> Result<bool, FileError> {
         self.row = match self.direction.step(self.row, self.rows.len()) {
             Some(row) => row,
             None if self.next_group(bounds)? => self.direction.first(self.rows.len()),
@@ -126,18 +126,18 @@ impl<'a> Cursor<'a> {
         Ok(bounds.contains(self.row().0))
     }
 
-    fn groups(&self) -> Result<usize, VerifiedError> {
+    fn groups(&self) -> Result<usize, FileError> {
         let block = Block::parse(&self.block_bytes);
         self.run[self.table].sound(block.map(Block::groups))
     }
 
-    fn decode_group(&mut self) -> Result<(), VerifiedError> {
+    fn decode_group(&mut self) -> Result<(), FileError> {
         self.rows.clear();
         let group = Block::parse(&self.block_bytes).and_then(|block| block.group(self.group));
         self.run[self.table].sound(group.and_then(|group| self.rows.add_group(group)))
     }
 
-    fn next_group(&mut self, bounds: &Bounds) -> Result<bool, VerifiedError> {
+    fn next_group(&mut self, bounds: &Bounds) -> Result<bool, FileError> {
         self.group = match self.direction.step(self.group, self.groups()?) {
             Some(group) => group,
             None if self.next_block(bounds)? => self.direction.first(self.groups()?),
@@ -146,7 +146,7 @@ impl<'a> Cursor<'a> {
         self.decode_group().map(|()| true)
     }
 
-    fn next_block(&mut self, bounds: &Bounds) -> Result<bool, VerifiedError> {
+    fn next_block(&mut self, bounds: &Bounds) -> Result<bool, FileError> {
         self.block = match self.direction.step(self.block, self.index.blocks) {
             Some(block) => block,
             None => {

@@ -14,7 +14,7 @@ use super::space::Space;
 use crate::codec::{narrow, wide, word};
 use crate::file_check::FromDrive;
 use crate::read_around::fill_around;
-use crate::{MemoryCache, PAGE_BYTES, Reserve, VerifiedError};
+use crate::{FileError, MemoryCache, PAGE_BYTES, Reserve};
 
 /// A device may return wrong bytes once, so data is damaged only after this many bad reads.
 pub(super) const READ_ATTEMPTS: usize = 3;
@@ -65,9 +65,9 @@ impl Device {
         }))
     }
 
-    pub(super) fn damaged(&self, what: &'static str) -> VerifiedError {
+    pub(super) fn damaged(&self, what: &'static str) -> FileError {
         let path = self.path.clone();
-        VerifiedError::Damaged { path, what }
+        FileError::Damaged { path, what }
     }
 
     pub(super) fn length(&self) -> u64 {
@@ -192,7 +192,7 @@ impl Allocation {
     }
 
     /// Reads `range` of its bytes, unverified.
-    pub(super) fn read(&self, range: Range<usize>) -> Result<Vec<u8>, VerifiedError> {
+    pub(super) fn read(&self, range: Range<usize>) -> Result<Vec<u8>, FileError> {
         self.read_with(Device::read_at, range)
     }
 
@@ -208,11 +208,7 @@ impl Allocation {
         self.device.sync()
     }
 
-    pub(super) fn read_with(
-        &self,
-        read: Read,
-        range: Range<usize>,
-    ) -> Result<Vec<u8>, VerifiedError> {
+    pub(super) fn read_with(&self, read: Read, range: Range<usize>) -> Result<Vec<u8>, FileError> {
         if range.start > range.end || wide(range.end) > self.bytes() {
             return Err(self.device.damaged("an offset"));
         }

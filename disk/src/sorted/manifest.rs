@@ -16,7 +16,7 @@ use super::snapshot::{Run, Snapshot};
 use super::space::ROOT_PAGES;
 use super::table::{Summary, Table};
 use crate::codec::Reader;
-use crate::{PAGE_BYTES, VerifiedError};
+use crate::{FileError, PAGE_BYTES};
 
 /// The magic number and the format's version.
 const MAGIC: &[u8; 8] = b"HGSR\x01\0\0\0";
@@ -184,7 +184,7 @@ impl Durable {
     }
 
     /// Whether the drive still has both copies of its root, and its manifest.
-    pub(super) fn is_intact(&self, device: &Device) -> Result<bool, VerifiedError> {
+    pub(super) fn is_intact(&self, device: &Device) -> Result<bool, FileError> {
         for copy in 0..ROOT_PAGES {
             let root = Root::read(device, Device::read_uncached, copy)?;
             let Some(root) = root.filter(|it| it.sequence == self.sequence) else {
@@ -200,7 +200,7 @@ impl Durable {
     }
 
     /// `None` if the file has no valid root. What it returns is durable.
-    pub(super) fn read(device: &Arc<Device>) -> Result<Option<Self>, VerifiedError> {
+    pub(super) fn read(device: &Arc<Device>) -> Result<Option<Self>, FileError> {
         if device.length() < bytes_of(ROOT_PAGES) {
             return Ok(None);
         }

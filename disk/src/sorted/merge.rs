@@ -14,7 +14,7 @@ use super::device::Device;
 use super::snapshot::{Run, run_bytes};
 use super::table::Table;
 use super::writer::{RunWriter, Sizes};
-use crate::VerifiedError;
+use crate::FileError;
 
 /// A run is merged down until the next older one is this many times as large.
 const RATIO: u64 = 8;
@@ -66,7 +66,7 @@ pub(super) fn step(
     sizes: Sizes,
     runs: &[Run],
     job: Job,
-) -> Result<[Run; 2], VerifiedError> {
+) -> Result<[Run; 2], FileError> {
     let (mut lower, mut upper) = (runs[job.run - 1].clone(), runs[job.run].clone());
     let table = upper.remove(job.table);
     let is_oldest = job.run == 1 || active(Mutant::TombstoneDroppedEarly);
@@ -117,7 +117,7 @@ impl Merging {
     }
 
     /// Writes the newer rows below `key`.
-    fn add_below(&mut self, key: &[u8]) -> Result<(), VerifiedError> {
+    fn add_below(&mut self, key: &[u8]) -> Result<(), FileError> {
         while self.peek().is_some_and(|next| next < key) {
             self.output.add(self.newer.row(self.next))?;
             self.next += 1;
@@ -126,7 +126,7 @@ impl Merging {
     }
 
     /// Writes the output up to the end of `table`. Returns the bytes of it that were rewritten.
-    fn add_table(&mut self, table: &Arc<Table>, sizes: Sizes) -> Result<u64, VerifiedError> {
+    fn add_table(&mut self, table: &Arc<Table>, sizes: Sizes) -> Result<u64, FileError> {
         self.add_below(&table.summary.first_key)?;
         let is_touched = (self.peek()).is_some_and(|next| next <= &table.summary.last_key[..]);
         if !is_touched && !sizes.is_small(table) {

@@ -34,7 +34,7 @@ use self::snapshot::Run;
 pub use self::snapshot::{Scan, Snapshot};
 use self::table::Table;
 use self::writer::{RunWriter, Sizes};
-use crate::{Reserve, VerifiedError, descriptors};
+use crate::{FileError, Reserve, descriptors};
 
 /// Beyond so many runs, a commit merges before it returns.
 const RUNS_MAX: usize = 12;
@@ -77,7 +77,7 @@ impl BulkLoad {
     ///
     /// # Errors
     /// A write failed. The load is then incomplete.
-    pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), VerifiedError> {
+    pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), FileError> {
         Ok(self.0.add((key, Some(value)))?)
     }
 
@@ -85,7 +85,7 @@ impl BulkLoad {
     ///
     /// # Errors
     /// As [`BulkLoad::add`].
-    pub fn snapshot(&mut self) -> Result<Snapshot, VerifiedError> {
+    pub fn snapshot(&mut self) -> Result<Snapshot, FileError> {
         Ok(Snapshot::new(vec![self.0.flush()?.to_vec()], Vec::new()))
     }
 }
@@ -99,9 +99,9 @@ impl SortedFile {
         env: &Env,
         path: &str,
         config: SortedConfig,
-    ) -> Result<Option<Self>, VerifiedError> {
+    ) -> Result<Option<Self>, FileError> {
         let file = Self::open_empty(env, path, config).await?;
-        let read = move || -> Result<Option<Self>, VerifiedError> {
+        let read = move || -> Result<Option<Self>, FileError> {
             let Some(durable) = Durable::read(&file.device)? else {
                 return Ok(None);
             };
@@ -170,7 +170,7 @@ impl SortedFile {
         &self,
         changes: impl Iterator<Item = Change<'a>>,
         note: Vec<u8>,
-    ) -> Result<(), VerifiedError> {
+    ) -> Result<(), FileError> {
         while self.snapshot().runs().len() >= RUNS_MAX && self.merge_step()? {}
         let (before, mut writer) = (self.snapshot(), self.writer(false));
         let mut has_row = before.prober();
@@ -190,7 +190,7 @@ impl SortedFile {
     ///
     /// # Errors
     /// The disk fails or is full.
-    pub fn persist(&self) -> Result<(), VerifiedError> {
+    pub fn persist(&self) -> Result<(), FileError> {
         self.persist_unless(|durable, current| durable.snapshot.is(current))
             .map(drop)
     }
@@ -199,7 +199,7 @@ impl SortedFile {
     fn persist_unless(
         &self,
         is_needless: impl FnOnce(&Durable, &Snapshot) -> bool,
-    ) -> Result<bool, VerifiedError> {
+    ) -> Result<bool, FileError> {
         let mut durable = locked(&self.durable);
         let current = self.snapshot();
         if durable.as_ref().is_some_and(|it| is_needless(it, &current)) {
@@ -227,7 +227,7 @@ impl SortedFile {
     ///
     /// # Errors
     /// As [`SortedFile::persist`].
-    pub fn replace(&self, loaded: &Snapshot, note: Vec<u8>) -> Result<(), VerifiedError> {
+    pub fn replace(&self, loaded: &Snapshot, note: Vec<u8>) -> Result<(), FileError> {
         let _merging = locked(&self.merging);
         *locked(&self.current) = Snapshot::new(loaded.runs().to_vec(), note);
         self.persist()
@@ -245,7 +245,7 @@ impl SortedFile {
     ///
     /// # Errors
     /// As [`SortedFile::commit`].
-    pub fn merge_step(&self) -> Result<bool, VerifiedError> {
+    pub fn merge_step(&self) -> Result<bool, FileError> {
         let merging = locked(&self.merging);
         let before = self.snapshot();
         let Some(job) = merge::choose(before.runs()) else {
@@ -289,7 +289,7 @@ impl SortedFile {
     ///
     /// # Errors
     /// As [`SortedFile::commit`].
-    pub fn shrink_step(&self, is_busy: bool) -> Result<bool, VerifiedError> {
+    pub fn shrink_step(&self, is_busy: bool) -> Result<bool, FileError> {
         let merging = locked(&self.merging);
         if !self.is_oversized(is_busy) || !self.is_persisted() {
             return Ok(false);
@@ -325,7 +325,7 @@ impl SortedFile {
         &self,
         merging: &MutexGuard<'_, ()>,
         wanted_bytes: u64,
-    ) -> Result<Option<u64>, VerifiedError> {
+    ) -> Result<Option<u64>, FileError> {
         let before = self.snapshot();
         let tables = before.runs().iter().flatten();
         let last = tables.max_by_key(|table| table.pages.end_bytes());

@@ -10,16 +10,16 @@ use hedgerow_env::DiskError;
 use super::SortedFile;
 use super::device::locked;
 use super::table::Table;
-use crate::{Checked, Finding, VerifiedError};
+use crate::{Checked, FileError, Finding};
 
 /// How far a pass over one file has come. It keeps no page allocated.
 #[derive(Default)]
 pub struct ScrubCursor(Option<Vec<Weak<Table>>>);
 
 /// A repair that finds no space leaves the damage, and the file goes on working.
-fn unless_full(outcome: Result<Finding, VerifiedError>) -> Result<Finding, VerifiedError> {
+fn unless_full(outcome: Result<Finding, FileError>) -> Result<Finding, FileError> {
     match outcome {
-        Err(VerifiedError::Disk(DiskError::NoSpace { .. })) => Ok(Finding::Damaged),
+        Err(FileError::Disk(DiskError::NoSpace { .. })) => Ok(Finding::Damaged),
         outcome => outcome,
     }
 }
@@ -30,7 +30,7 @@ impl SortedFile {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn scrub_next(&self, cursor: &mut ScrubCursor) -> Result<Option<Checked>, VerifiedError> {
+    pub fn scrub_next(&self, cursor: &mut ScrubCursor) -> Result<Option<Checked>, FileError> {
         let Some(tables) = &mut cursor.0 else {
             let (tables, bytes) = self.tables_to_scrub();
             cursor.0 = Some(tables);
@@ -49,7 +49,7 @@ impl SortedFile {
     ///
     /// # Errors
     /// As [`SortedFile::commit`].
-    pub fn scrub_step(&self, position: usize) -> Result<Option<u64>, VerifiedError> {
+    pub fn scrub_step(&self, position: usize) -> Result<Option<u64>, FileError> {
         if position == 0 {
             self.scrub_manifest()?;
         }
@@ -73,7 +73,7 @@ impl SortedFile {
         (tables.into_iter().map(Arc::downgrade).collect(), bytes)
     }
 
-    fn scrub_manifest(&self) -> Result<Finding, VerifiedError> {
+    fn scrub_manifest(&self) -> Result<Finding, FileError> {
         let is_intact = || {
             let durable = locked(&self.durable);
             durable
@@ -90,7 +90,7 @@ impl SortedFile {
         })
     }
 
-    fn scrub_table(&self, table: &Arc<Table>) -> Result<Finding, VerifiedError> {
+    fn scrub_table(&self, table: &Arc<Table>) -> Result<Finding, FileError> {
         let (finding, current) = (table.scrub()?, self.snapshot());
         let is_current = || (current.runs().iter().flatten()).any(|it| Arc::ptr_eq(it, table));
         if finding != Finding::Damaged || is_current() {

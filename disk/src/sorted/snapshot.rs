@@ -12,7 +12,7 @@ use super::block::Decoded;
 use super::cursor::{Bounds, Cursor, Direction};
 use super::device::locked;
 use super::table::{KeyHash, Table};
-use crate::VerifiedError;
+use crate::FileError;
 
 /// Passing so many tombstones costs about as much as a new seek.
 const DEAD_SPAN_ROWS: usize = 32;
@@ -82,7 +82,7 @@ impl Snapshot {
     ///
     /// # Errors
     /// A block is damaged or cannot be read.
-    pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, VerifiedError> {
+    pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, FileError> {
         let hash = KeyHash::of(key);
         for run in self.runs().iter().rev() {
             if let Some(value) = get_in(run, key, hash, &mut Decoded::default())? {
@@ -93,7 +93,7 @@ impl Snapshot {
     }
 
     /// Tells whether rows exist. It is fastest for ascending keys.
-    pub(super) fn prober(&self) -> impl FnMut(&[u8]) -> Result<bool, VerifiedError> {
+    pub(super) fn prober(&self) -> impl FnMut(&[u8]) -> Result<bool, FileError> {
         let mut groups = Vec::from_iter(self.runs().iter().map(|_| Decoded::default()));
         move |key| {
             let hash = KeyHash::of(key);
@@ -128,7 +128,7 @@ fn get_in<'a>(
     key: &[u8],
     hash: KeyHash,
     group: &'a mut Decoded,
-) -> Result<Option<Option<&'a [u8]>>, VerifiedError> {
+) -> Result<Option<Option<&'a [u8]>>, FileError> {
     let at = run.partition_point(|table| &table.summary.last_key[..] < key);
     run.get(at)
         .map_or(Ok(None), |table| table.get(key, hash, group))
@@ -176,7 +176,7 @@ pub struct Scan<'a> {
 type OwnedChange = (Vec<u8>, Option<Vec<u8>>);
 
 impl Scan<'_> {
-    fn next_change(&mut self) -> Result<Option<OwnedChange>, VerifiedError> {
+    fn next_change(&mut self) -> Result<Option<OwnedChange>, FileError> {
         let cursors = match &mut self.cursors {
             Some(cursors) => cursors,
             none => {
@@ -221,7 +221,7 @@ impl Scan<'_> {
         }
     }
 
-    fn next_row(&mut self) -> Result<Option<Row>, VerifiedError> {
+    fn next_row(&mut self) -> Result<Option<Row>, FileError> {
         let (mut first_dead, mut last_dead, mut dead) = (None, Vec::new(), 0_usize);
         let row = loop {
             match self.next_change()? {
@@ -245,7 +245,7 @@ impl Scan<'_> {
 }
 
 impl Iterator for Scan<'_> {
-    type Item = Result<Row, VerifiedError>;
+    type Item = Result<Row, FileError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let row = self.next_row();

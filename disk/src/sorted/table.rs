@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::block::{Block, Decoded, number_at, partition};
 use super::device::{Allocation, Device, READ_ATTEMPTS, Read, locked};
 use crate::codec::{narrow, wide};
-use crate::{Finding, VerifiedError};
+use crate::{FileError, Finding};
 
 /// Behind each part.
 pub(super) const CHECKSUM_BYTES: usize = 8;
@@ -100,7 +100,7 @@ impl Table {
     }
 
     /// Turns a failure to decode into the error for damage.
-    pub(super) fn sound<T>(&self, decoded: Option<T>) -> Result<T, VerifiedError> {
+    pub(super) fn sound<T>(&self, decoded: Option<T>) -> Result<T, FileError> {
         decoded.ok_or_else(|| self.pages.device.damaged("a table"))
     }
 
@@ -111,7 +111,7 @@ impl Table {
         (is_intact || active(Mutant::PageUnverified)).then_some(contents)
     }
 
-    fn read_part(&self, range: Range<usize>) -> Result<Arc<[u8]>, VerifiedError> {
+    fn read_part(&self, range: Range<usize>) -> Result<Arc<[u8]>, FileError> {
         for _ in 0..READ_ATTEMPTS {
             if let Some(contents) = self.verified(range.start, &self.pages.read(range.clone())?) {
                 return Ok(contents.into());
@@ -120,7 +120,7 @@ impl Table {
         self.sound(None)
     }
 
-    fn cached_part(&self, range: Range<usize>) -> Result<Arc<[u8]>, VerifiedError> {
+    fn cached_part(&self, range: Range<usize>) -> Result<Arc<[u8]>, FileError> {
         let (cache, key) = (&self.pages.device.cache, (self.summary.seed, range.start));
         if let Some(part) = locked(cache).get(key) {
             return Ok(part);
@@ -130,7 +130,7 @@ impl Table {
         Ok(part)
     }
 
-    pub(super) fn index(&self) -> Result<Index, VerifiedError> {
+    pub(super) fn index(&self) -> Result<Index, FileError> {
         self.sound(Index::parse(self.cached_part(self.index_part())?))
     }
 
@@ -138,7 +138,7 @@ impl Table {
         self.summary.index_offset..self.summary.filter_offset
     }
 
-    pub(super) fn block(&self, index: &Index, number: usize) -> Result<Arc<[u8]>, VerifiedError> {
+    pub(super) fn block(&self, index: &Index, number: usize) -> Result<Arc<[u8]>, FileError> {
         self.cached_part(self.sound(index.range(number, 4))?)
     }
 
@@ -149,7 +149,7 @@ impl Table {
         start..start + lines * LINE_BYTES + CHECKSUM_BYTES
     }
 
-    fn may_have(&self, hash: KeyHash) -> Result<bool, VerifiedError> {
+    fn may_have(&self, hash: KeyHash) -> Result<bool, FileError> {
         let lines = self.summary.filter_lines;
         if lines == 0 {
             return Ok(true);
@@ -167,7 +167,7 @@ impl Table {
         key: &[u8],
         hash: KeyHash,
         rows: &'a mut Decoded,
-    ) -> Result<Option<Option<&'a [u8]>>, VerifiedError> {
+    ) -> Result<Option<Option<&'a [u8]>>, FileError> {
         if !rows.spans(key) {
             if key < &self.summary.first_key[..] || !self.may_have(hash)? {
                 return Ok(None);
@@ -205,7 +205,7 @@ impl Table {
     }
 
     /// Its bytes on the drive, if they are damaged.
-    fn damaged_image(&self) -> Result<Option<Vec<u8>>, VerifiedError> {
+    fn damaged_image(&self) -> Result<Option<Vec<u8>>, FileError> {
         let read: Read = match active(Mutant::StateScrubReadsCache) {
             true => Device::read_at,
             false => Device::read_uncached,
@@ -237,7 +237,7 @@ impl Table {
 
     /// Verifies it on the drive, and writes damaged pages again if a cache has their bytes. An intact
     /// table changes no cache.
-    pub(super) fn scrub(&self) -> Result<Finding, VerifiedError> {
+    pub(super) fn scrub(&self) -> Result<Finding, FileError> {
         let Some(stored) = self.damaged_image()? else {
             return Ok(Finding::Intact);
         };
@@ -256,7 +256,7 @@ impl Table {
     }
 
     /// Its bytes as they are stored, for a copy.
-    pub(super) fn verified_bytes(&self) -> Result<Vec<u8>, VerifiedError> {
+    pub(super) fn verified_bytes(&self) -> Result<Vec<u8>, FileError> {
         let (summary, parts) = (&self.summary, self.sound(self.parts(&self.index()?))?);
         let mut bytes = Vec::with_capacity(narrow(self.bytes()));
         for range in parts {
@@ -268,7 +268,7 @@ impl Table {
     }
 
     /// All rows, from one read that bypasses the cache.
-    pub(super) fn rows(&self) -> Result<Decoded, VerifiedError> {
+    pub(super) fn rows(&self) -> Result<Decoded, FileError> {
         let (index, mut rows) = (self.index()?, Decoded::default());
         let all = self.pages.read(0..self.summary.index_offset)?;
         for number in 0..index.blocks {

@@ -50,17 +50,17 @@ fn apply(model: &mut Model, changes: &Changes) {
     }
 }
 
-fn commit(file: &SortedFile, changes: &Changes, note: u8) -> Result<(), VerifiedError> {
+fn commit(file: &SortedFile, changes: &Changes, note: u8) -> Result<(), FileError> {
     let rows = changes.iter().map(|(key, it)| (&key[..], it.as_deref()));
     file.commit(rows, vec![note])
 }
 
-fn settle(file: &SortedFile) -> Result<(), VerifiedError> {
+fn settle(file: &SortedFile) -> Result<(), FileError> {
     while file.merge_step()? || file.shrink_step(false)? {}
     Ok(())
 }
 
-fn contents(snapshot: &Snapshot) -> Result<Model, VerifiedError> {
+fn contents(snapshot: &Snapshot) -> Result<Model, FileError> {
     snapshot.scan(&[], None, Direction::Ascending).collect()
 }
 
@@ -131,7 +131,7 @@ fn model_after(commits: u8) -> Model {
 }
 
 /// Commits, merges, shrinks and loads. `durable` counts the commits that were persisted.
-fn work(file: &SortedFile, durable: &Mutex<u8>) -> Result<(), VerifiedError> {
+fn work(file: &SortedFile, durable: &Mutex<u8>) -> Result<(), FileError> {
     let mut random = Random::from_seed(1);
     for number in 1..=8 {
         let changes = draw(&mut random);
@@ -191,7 +191,7 @@ fn a_full_disk_loses_no_commit() {
             disk.limit(limit);
             work(&file, &reported)
         });
-        let is_full = matches!(outcome, Err(VerifiedError::Disk(DiskError::NoSpace { .. })));
+        let is_full = matches!(outcome, Err(FileError::Disk(DiskError::NoSpace { .. })));
         assert!(
             is_full || limit > 64 << 10 && outcome.is_ok(),
             "{outcome:?}"
@@ -216,7 +216,7 @@ fn damage_to_any_page_is_harmless_or_reported() {
         });
         match read {
             Ok(rows) => assert_eq!(rows, model_after(8), "page {page}"),
-            Err(VerifiedError::Damaged { .. }) if page > 1 => reported += 1,
+            Err(FileError::Damaged { .. }) if page > 1 => reported += 1,
             Err(error) => panic!("page {page}: {error}"),
         }
         world.disk().overwrite(PATH, 0, &intact);
@@ -237,7 +237,7 @@ fn a_scrub_mends_the_roots_and_reports_damaged_tables_that_nobody_reads() {
         assert_eq!(contents(&open(&env).await.snapshot()), Ok(model_after(8)));
         let table = Arc::clone(&file.snapshot().runs()[0][0]);
         disk.rot(PATH, u64::from(table.pages.extents[0].start) * 4096 + 20, 1);
-        assert!(matches!(scrub(), Err(VerifiedError::Damaged { .. })));
+        assert!(matches!(scrub(), Err(FileError::Damaged { .. })));
     });
 }
 

@@ -6,15 +6,17 @@
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::PAGE_BYTES;
-use crate::codec::{Reader, Writer, narrow, wide, word};
+use crate::PAGE_BYTES;
+use crate::codec::{Reader, narrow};
 
-const VERSION: u16 = 1;
-const TABLE_MAGIC: u64 = u64::from_le_bytes(*b"HGPTABLE");
-const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"HGPL");
-const FLAG_COMMIT: u16 = 1;
+pub(crate) const VERSION: u16 = 1;
+pub(crate) const TABLE_MAGIC: u64 = u64::from_le_bytes(*b"HGPTABLE");
+pub(crate) const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"HGPL");
+pub(crate) const FLAG_COMMIT: u16 = 1;
+/// The `cut` of a frame that cuts nothing off.
+pub(crate) const UNCUT: u64 = u64::MAX;
 /// Frames begin at multiples of this.
-pub(super) const FRAME_ALIGNMENT: usize = 512;
+pub(crate) const FRAME_ALIGNMENT: usize = 512;
 /// Bytes of a table before its entries, and of one entry.
 const TABLE_HEADER_BYTES: usize = 48;
 const ENTRY_BYTES: usize = 16;
@@ -22,17 +24,10 @@ const ENTRY_BYTES: usize = 16;
 const FRAME_HEADER_BYTES: usize = 64;
 const FRAME_ENTRY_BYTES: usize = 24;
 /// Pages of one frame: bounds what a scan must hold.
-pub(super) const FRAME_PAGES_MAX: usize = 1024;
-
-/// What is known of a page. A counter of 0 says that it was never written and reads as zeros.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct PageEntry {
-    pub(super) checksum: u64,
-    pub(super) counter: u64,
-}
+pub(crate) const FRAME_PAGES_MAX: usize = 1024;
 
 /// The checksum of a page's bytes at its place.
-pub(super) fn page_checksum(page: u64, bytes: &[u8]) -> u64 {
+pub(crate) fn page_checksum(page: u64, bytes: &[u8]) -> u64 {
     xxh3_64_with_seed(bytes, page)
 }
 
@@ -42,32 +37,8 @@ pub(super) struct Table {
     pub(super) generation: u64,
     /// The pages file's length in bytes.
     pub(super) length: u64,
-    pub(super) entries: Vec<PageEntry>,
-}
-
-/// Bytes of the table of a file of `length` bytes.
-pub(super) fn table_bytes(length: u64) -> u64 {
-    wide(TABLE_HEADER_BYTES + 8) + length.div_ceil(wide(PAGE_BYTES)) * wide(ENTRY_BYTES)
-}
-
-pub(super) fn encode_table(table: &Table) -> Vec<u8> {
-    let mut writer =
-        Writer::with_capacity(TABLE_HEADER_BYTES + table.entries.len() * ENTRY_BYTES + 8);
-    writer
-        .u64(TABLE_MAGIC)
-        .u16(VERSION)
-        .u16(0)
-        .u32(word(PAGE_BYTES))
-        .u64(table.generation)
-        .u64(table.length)
-        .u64(wide(table.entries.len()))
-        .u64(0);
-    for entry in &table.entries {
-        writer.u64(entry.checksum).u64(entry.counter);
-    }
-    let checksum = xxh3_64(&writer.0);
-    writer.u64(checksum);
-    writer.0
+    /// By page. `None` for one that was never written.
+    pub(super) checksums: Vec<Option<u64>>,
 }
 
 pub(super) fn decode_table(bytes: &[u8]) -> Option<Table> {
@@ -88,17 +59,15 @@ pub(super) fn decode_table(bytes: &[u8]) -> Option<Table> {
         return None;
     }
     let mut body = Reader(body);
-    let mut entries = Vec::with_capacity(count);
+    let mut checksums = Vec::with_capacity(count);
     for _ in 0..count {
-        entries.push(PageEntry {
-            checksum: body.u64()?,
-            counter: body.u64()?,
-        });
+        let (checksum, writes) = (body.u64()?, body.u64()?);
+        checksums.push((writes > 0).then_some(checksum));
     }
     Some(Table {
         generation,
         length,
-        entries,
+        checksums,
     })
 }
 
@@ -115,8 +84,8 @@ pub(super) struct Frame {
     pub(super) cut: u64,
     /// Everything up to and with this frame takes effect together.
     pub(super) commit: bool,
-    /// Page numbers with their entries; the pages follow in this order.
-    pub(super) pages: Vec<(u64, PageEntry)>,
+    /// Page numbers with their checksums; the pages follow in this order.
+    pub(super) pages: Vec<(u64, u64)>,
 }
 
 /// Bytes of a frame's header and entries, padded.
@@ -124,34 +93,7 @@ pub(super) fn frame_header_bytes(pages: usize) -> usize {
     (FRAME_HEADER_BYTES + pages * FRAME_ENTRY_BYTES).next_multiple_of(FRAME_ALIGNMENT)
 }
 
-/// Bytes of a whole frame.
-pub(super) fn frame_bytes(pages: usize) -> usize {
-    frame_header_bytes(pages) + pages * PAGE_BYTES
-}
-
-pub(super) fn encode_frame(frame: &Frame) -> Vec<u8> {
-    let mut writer = Writer::with_capacity(frame_bytes(frame.pages.len()));
-    writer
-        .u32(FRAME_MAGIC)
-        .u16(VERSION)
-        .u16(if frame.commit { FLAG_COMMIT } else { 0 })
-        .u64(frame.generation)
-        .u64(frame.sequence)
-        .u64(frame.synced)
-        .u64(frame.length)
-        .u64(frame.cut)
-        .u32(word(frame.pages.len()))
-        .u32(0);
-    let mut entries = Writer::with_capacity(frame.pages.len() * FRAME_ENTRY_BYTES);
-    for (page, entry) in &frame.pages {
-        entries.u64(*page).u64(entry.checksum).u64(entry.counter);
-    }
-    let checksum = frame_checksum(&writer.0, &entries.0);
-    writer.u64(checksum).bytes(&entries.0).pad(FRAME_ALIGNMENT);
-    writer.0
-}
-
-fn frame_checksum(header: &[u8], entries: &[u8]) -> u64 {
+pub(crate) fn frame_checksum(header: &[u8], entries: &[u8]) -> u64 {
     xxh3_64_with_seed(entries, xxh3_64(header))
 }
 
@@ -180,12 +122,9 @@ pub(super) fn decode_frame(bytes: &[u8]) -> Option<Frame> {
     let mut entries = Reader(entries);
     let mut pages = Vec::with_capacity(count);
     for _ in 0..count {
-        let page = entries.u64()?;
-        let entry = PageEntry {
-            checksum: entries.u64()?,
-            counter: entries.u64()?,
-        };
-        pages.push((page, entry));
+        pages.push((entries.u64()?, entries.u64()?));
+        // The write counter.
+        entries.u64()?;
     }
     Some(Frame {
         generation,

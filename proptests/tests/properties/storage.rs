@@ -1,4 +1,4 @@
-//! Superblock, blob store and verified files against plain models, with crashes at any call.
+//! Superblock and blob store against plain models, with crashes at any call.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hedgerow_disk::testing::World;
 use hedgerow_disk::{
     ExtentConfig, JournalConfig, JournalGeometry, Store, StoreConfig, StoreError, Superblock,
-    SuperblockContent, VerifiedConfig, VerifiedError, VerifiedFile,
+    SuperblockContent,
 };
 use hedgerow_env::{
     BlobName, ContainerId, ContainerIndex, Env, FamilyId, NodeId, Random, Sequence, StoreId,
@@ -353,114 +353,6 @@ async fn use_store(env: Env, steps: Vec<StoreStep>, is_closed: bool, shared: Arc
     }
 }
 
-// Verified files.
-
-#[derive(Debug, Clone)]
-enum FileStep {
-    Write {
-        offset: usize,
-        length: usize,
-        byte: u8,
-    },
-    Resize(usize),
-    Sync,
-    Compare,
-}
-
-const FILE_BYTES_MAX: usize = 30 * 4096;
-
-fn file_step() -> impl Strategy<Value = FileStep> {
-    prop_oneof![
-        8 => (0..FILE_BYTES_MAX, prop_oneof![1..5000_usize, Just(4096)], any::<u8>(), any::<bool>())
-            .prop_map(|(offset, length, byte, is_aligned)| {
-                let offset = if is_aligned { offset / 4096 * 4096 } else { offset };
-                FileStep::Write { offset, length, byte }
-            }),
-        3 => (0..FILE_BYTES_MAX, any::<bool>())
-            .prop_map(|(length, is_aligned)| {
-                FileStep::Resize(if is_aligned { length / 4096 * 4096 } else { length })
-            }),
-        4 => Just(FileStep::Sync),
-        1 => Just(FileStep::Compare),
-    ]
-}
-
-#[derive(Debug, Default)]
-struct FileModel {
-    synced: Vec<u8>,
-    syncing: Option<Vec<u8>>,
-}
-
-fn content(file: &VerifiedFile) -> Result<Vec<u8>, VerifiedError> {
-    let mut bytes = vec![0; usize::try_from(file.len()).expect("small")];
-    file.read(0, &mut bytes)?;
-    Ok(bytes)
-}
-
-fn use_file(
-    file: &VerifiedFile,
-    steps: &[FileStep],
-    shared: &Mutex<FileModel>,
-) -> Result<(), VerifiedError> {
-    let mut now = content(file)?;
-    {
-        let mut model = locked(shared);
-        let is_known = now == model.synced || Some(&now) == model.syncing.as_ref();
-        assert!(
-            is_known,
-            "{} bytes are neither of the last sync nor of the next",
-            now.len()
-        );
-        *model = FileModel {
-            synced: now.clone(),
-            syncing: None,
-        };
-    }
-    for step in steps {
-        match step {
-            FileStep::Write {
-                offset,
-                length,
-                byte,
-            } => {
-                let Some(offset) = offset.checked_rem(now.len()) else {
-                    continue;
-                };
-                let end = now.len().min(offset + length);
-                // Not all alike: a byte that moved shows.
-                let pattern: Vec<u8> = (offset..end)
-                    .map(|at| byte ^ (at % 251).to_le_bytes()[0])
-                    .collect();
-                now[offset..end].copy_from_slice(&pattern);
-                file.write(offset as u64, &pattern)?;
-            }
-            FileStep::Resize(length) => {
-                now.resize(*length, 0);
-                file.set_len(*length as u64)?;
-            }
-            FileStep::Sync => {
-                locked(shared).syncing = Some(now.clone());
-                file.sync()?;
-                *locked(shared) = FileModel {
-                    synced: now.clone(),
-                    syncing: None,
-                };
-            }
-            FileStep::Compare => assert_eq!(content(file)?, now),
-        }
-    }
-    assert_eq!(content(file)?, now);
-    Ok(())
-}
-
-/// The node died in the middle; nothing else may go wrong.
-fn is_death(error: &VerifiedError) -> bool {
-    matches!(
-        error,
-        VerifiedError::Disk(_) | VerifiedError::Stopped { .. }
-    )
-}
-
 proptest! {
     #![proptest_config(config(300))]
 
@@ -498,33 +390,6 @@ proptest! {
             }
         }
         world.run(update_all(world.env(), Vec::new(), shared));
-    }
-
-    #[test]
-    fn a_verified_file_holds_the_last_sync_or_the_one_under_way(
-        seed in any::<u64>(),
-        sessions in prop::collection::vec(
-            (prop::collection::vec(file_step(), 0..50), crash()),
-            1..6,
-        ),
-    ) {
-        let world = World::new(seed);
-        let shared = Arc::new(Mutex::new(FileModel::default()));
-        for (steps, crash) in sessions.into_iter().chain([(Vec::new(), None)]) {
-            if let Some(call) = crash {
-                world.disk().crash_in(call);
-            }
-            let (env, model) = (world.env(), Arc::clone(&shared));
-            let outcome = world.run_or_crash(async move {
-                let config = VerifiedConfig { log_bytes: 64 << 10, dirty_bytes: 24 << 10 };
-                let file = VerifiedFile::open(&env, "pool/pages", config).await?;
-                use_file(&file, &steps, &model)
-            });
-            if let Some(Err(error)) = outcome {
-                prop_assert!(world.disk().is_crashed() && is_death(&error), "{error}");
-            }
-            world.power_cut();
-        }
     }
 }
 

@@ -28,7 +28,7 @@ const STACKS: &[Stack] = &[
         folder: "core/pages/src/",
         path: &[],
         modules: "state fields replica read_graph placement reconcile shard root raft_types store
-            log raft repair:Supervisor host:PagesHost recovery service drivers .",
+            log raft import repair:Supervisor host:PagesHost recovery service drivers .",
     },
     Stack {
         folder: "core/proxy/src/",

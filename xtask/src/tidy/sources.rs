@@ -34,7 +34,7 @@ pub(super) const HOMES: &[Home] = &[
     },
     Home {
         library: "redb",
-        folders: &["core/pages/src/store/", "core/pages/src/host/tests/"],
+        folders: &["core/pages/src/import/"],
         package: "hedgerow-pages",
     },
     Home {
@@ -201,7 +201,11 @@ mod tests {
         let files = [
             (
                 "core/pages/src/store/views.rs",
-                "//! Views.\nuse openraft::Raft;\nuse redb::Error;\n",
+                "//! Views.\nuse openraft::Raft;\n",
+            ),
+            (
+                "core/pages/src/import/tree.rs",
+                "//! Old states.\nuse redb::Error;\n",
             ),
             (
                 "core/pages/src/shard.rs",
@@ -216,8 +220,7 @@ mod tests {
             found(homes, &files),
             [
                 "cli/src/main.rs:2: names madsim, which only sim/ may",
-                "core/pages/src/shard.rs:3: names redb, which only core/pages/src/store/ and \
-                 core/pages/src/host/tests/ may",
+                "core/pages/src/shard.rs:3: names redb, which only core/pages/src/import/ may",
             ]
         );
     }

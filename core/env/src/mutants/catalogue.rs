@@ -255,9 +255,9 @@ catalogue_with_hosts! {
     SuperblockCopiesTogether = "superblock-copies-together",
     /// An update of the superblock writes over its only good copy.
     SuperblockOneCopy = "superblock-one-copy",
-    /// A commit of Pages' state does not sync its log.
+    /// A commit of Pages' state does not sync its pages before its root.
     PageLogUnsynced = "page-log-unsynced",
-    /// The table of page checksums is durable before the pages.
+    /// The root of a sorted file is durable before the pages that it names.
     TableBeforePages = "table-before-pages",
     /// A page of Pages' state is used whatever its checksum says.
     PageUnverified = "page-unverified",
@@ -565,8 +565,6 @@ catalogue_with_hosts! {
     TrimMarksShifted = "trim-marks-shifted",
     /// A grain that a store has dropped reads as zeros.
     TrimmedGrainReadsAsZeros = "trimmed-grain-reads-as-zeros",
-    /// A state opens without the rest of a commit in steps.
-    RedoTableIgnored = "redo-table-ignored",
     /// A leader keeps no purged entry for a follower that receives a snapshot.
     PurgedEntriesNotArchived = "purged-entries-not-archived",
     /// A row that is deleted while a split copies stays in the new shard.
@@ -649,8 +647,12 @@ catalogue_with_hosts! {
     StaleLogReplayed = "stale-log-replayed",
     /// A merge of sorted runs drops tombstones before they reach the oldest run.
     TombstoneDroppedEarly = "tombstone-dropped-early",
-    /// A state's conversion to sorted runs leaves out the commits that are made meanwhile.
-    ConversionMissesCommits = "conversion-misses-commits",
+    /// The import of a state in redb leaves out the rest of a commit in steps.
+    ImportSkipsRedo = "import-skips-redo",
+    /// The import of a state in redb leaves out the pages that only its page log has.
+    ImportSkipsPageLog = "import-skips-page-log",
+    /// The import of a state in redb removes the old files before the copy is durable.
+    ImportRemovesEarly = "import-removes-early",
     /// The index of changed blocks leaves out discards.
     DiscardNotIndexed = "discard-not-indexed",
     /// A diff trusts the index of changed blocks for a snapshot that is older than the index.

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use hedgerow_disk::{StoreConfig, VerifiedConfig};
+use hedgerow_disk::StoreConfig;
 use hedgerow_hblock::HBlockConfig;
 use hedgerow_pages::raft::RaftTiming;
 use serde::{Deserialize, Serialize};
@@ -29,10 +29,8 @@ pub struct Limits {
     pub extent_bytes: u64,
     /// Percent of a segment that is dead when it is compacted.
     pub dead_percent: u64,
-    /// Bytes of the log of a state file at which it is written back.
-    pub page_log_bytes: u64,
-    /// Bytes of changed pages in memory.
-    pub dirty_bytes: usize,
+    /// Bytes that Pages holds in advance for its states.
+    pub state_reserve_bytes: u64,
     /// Entries in one message to a follower.
     pub append_entries: u64,
     /// Bytes of the newest entries that each Raft log keeps in memory.
@@ -64,8 +62,7 @@ impl Limits {
         flush_ms: 1_000,
         extent_bytes: 256 << 10,
         dead_percent: 50,
-        page_log_bytes: 256 << 10,
-        dirty_bytes: 128 << 10,
+        state_reserve_bytes: 768 << 10,
         append_entries: 256,
         log_cache_bytes: 2 << 20,
         state_cache_bytes: 8 << 20,
@@ -94,8 +91,7 @@ impl Limits {
             flush_ms: of(200, usual.flush_ms, 5_000),
             extent_bytes: of(64 << 10, usual.extent_bytes, 1 << 20),
             dead_percent: of(10, usual.dead_percent, 90),
-            page_log_bytes: of(32 << 10, usual.page_log_bytes, 4 << 20),
-            dirty_bytes: bytes(of(16 << 10, wide(usual.dirty_bytes), 2 << 20)),
+            state_reserve_bytes: of(96 << 10, usual.state_reserve_bytes, 12 << 20),
             append_entries: of(1, usual.append_entries, usual.append_entries),
             log_cache_bytes: bytes(of(
                 0,
@@ -129,13 +125,6 @@ impl Limits {
         config.flush_interval = Duration::from_millis(self.flush_ms);
         config.extent.segment_bytes = self.extent_bytes;
         config.extent.compact_dead_percent = self.dead_percent;
-    }
-
-    pub(crate) fn verified(&self) -> VerifiedConfig {
-        VerifiedConfig {
-            log_bytes: self.page_log_bytes,
-            dirty_bytes: self.dirty_bytes,
-        }
     }
 
     pub(crate) fn raft(&self, timing: RaftTiming) -> RaftTiming {
@@ -179,7 +168,10 @@ mod tests {
         Limits::USUAL.store(&mut store);
         assert_eq!(store, scale.store());
         assert_eq!(Limits::USUAL.hblock(scale.hblock()), scale.hblock());
-        assert_eq!(Limits::USUAL.verified(), scale.verified());
+        assert_eq!(
+            Limits::USUAL.state_reserve_bytes,
+            scale.state_reserve_bytes()
+        );
         let raft = scale.raft(GroupTiming::default());
         assert_eq!(Limits::USUAL.raft(raft.clone()), raft);
         assert_eq!(Limits::chosen(|| 1), Limits::USUAL);

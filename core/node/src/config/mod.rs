@@ -15,7 +15,7 @@ pub(crate) mod rpc_knobs;
 
 use std::time::Duration;
 
-use hedgerow_disk::{StoreConfig, VerifiedConfig};
+use hedgerow_disk::StoreConfig;
 use hedgerow_hblock::{FeedConfig, HBlockConfig};
 use hedgerow_net::{RpcConfig, VersionRange};
 use hedgerow_pages::drivers::DriverConfig;
@@ -283,17 +283,14 @@ impl StoreScale {
         }
     }
 
-    /// The configuration of Pages' state files at this scale.
+    /// The room that Pages holds in advance, so that deletions can be committed on a full drive.
     #[must_use]
-    pub fn verified(self) -> VerifiedConfig {
+    pub fn state_reserve_bytes(self) -> u64 {
         match self {
-            Self::Server => VerifiedConfig::default(),
-            Self::Workstation => VerifiedConfig {
-                log_bytes: 4 << 20,
-                dirty_bytes: 2 << 20,
-            },
-            Self::Trial | Self::Simulation => VerifiedConfig::small(),
-            Self::Extreme(extremes) => extremes.limits.verified(),
+            Self::Server => 48 << 20,
+            Self::Workstation => 12 << 20,
+            Self::Trial | Self::Simulation => 768 << 10,
+            Self::Extreme(extremes) => extremes.limits.state_reserve_bytes,
         }
     }
 

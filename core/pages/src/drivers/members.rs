@@ -184,9 +184,7 @@ impl Drivers {
         };
         let mut step = self.decide(&hoped);
         if step == Step::Rest {
-            if view.state.can_heal() && replica.needs_pause() {
-                self.make_way(replica, &hoped).await;
-            } else if view.state.can_heal() && is_settled {
+            if view.state.can_heal() && is_settled {
                 self.balance(replica, &hoped).await;
             }
             return false;
@@ -394,22 +392,6 @@ impl Drivers {
             && replica.leadership() == *hoped.leadership
         {
             self.transfer(replica, to).await;
-        }
-    }
-
-    /// Hands the group to another voter, so that this replica can compact its state.
-    async fn make_way(&self, replica: &Arc<dyn GroupReplica>, hoped: &Situation<'_>) {
-        let is_other = |one: &GroupMember| one.member != replica.member();
-        for next in hoped.voters().into_iter().filter(is_other) {
-            if hoped.plan.hosts.is_fit(next.node)
-                && self.client.can_lead(hoped.group, &next, SYNC_TIMEOUT).await
-                && let in_sync = replica.in_sync(hoped.in_sync.clone(), SYNC_TIMEOUT).await
-                && in_sync.contains(&next.member)
-                && hoped.leadership.is_majority(&in_sync)
-                && replica.leadership() == *hoped.leadership
-            {
-                return self.transfer(replica, next.member).await;
-            }
         }
     }
 

@@ -7,7 +7,6 @@
 //! Does not: decide where replicas belong (the root does), or repair, rest and retire them (`repair` does).
 
 mod compaction;
-mod conversion;
 mod operations;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,7 +89,7 @@ impl PagesHost {
                 .timing
                 .config(String::new())
                 .map_err(HostError::Configuration)?;
-            let reserve = new_reserve(&config.env, &config.directory, &config.verified);
+            let reserve = new_reserve(&config.env, &config.directory, config.reserve_bytes);
             let state = Arc::new(HostState::new(&config, registry, reserve));
             let host = Self {
                 supervisor: Arc::new(Supervisor::new(Arc::clone(&state))),

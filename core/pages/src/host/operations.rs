@@ -1,7 +1,6 @@
 //! What a node asks of its [`PagesHost`] beside starting replicas: status, retirement, scrubs and dumps.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use hedgerow_disk::Store;
 use hedgerow_env::{BoxFuture, GroupId};
@@ -100,12 +99,6 @@ impl PagesHost {
             let _changing = state.changing.lock().await;
             supervisor.forget(group, member).await
         })
-    }
-
-    /// Keeps new states in sorted runs, and converts the others in the background. Call it once no build
-    /// below feature level 18 can start on these files.
-    pub fn allow_sorted_runs(&self) {
-        self.state.allows_runs.store(true, Ordering::Release);
     }
 
     /// Lets replicas whose states are damaged find their peers. Without it they know only the memberships

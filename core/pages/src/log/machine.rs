@@ -66,7 +66,7 @@ impl StateHandle {
         store: StateStore,
         machine: Arc<dyn Machine>,
     ) -> Self {
-        let store = Arc::new(store.of(Arc::clone(&machine)));
+        let store = Arc::new(store);
         if let Some(grant) = store.grant() {
             grant.register(&store);
         }

@@ -3,11 +3,10 @@
 //! Does not: know replicas that do not run (`repair` does), or decide which replicas start (`host` does).
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use hedgerow_disk::journal::{Journal, StreamTag};
-use hedgerow_disk::{Reserve, VerifiedConfig, descriptors};
+use hedgerow_disk::{Reserve, descriptors};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{
     AbortOnDrop, DiskError, Env, GroupId, NodeId, ReplicaNumber, StoreId, event, with_current_env,
@@ -45,10 +44,7 @@ pub(crate) struct HostState {
     pub(crate) journal: Journal,
     pub(crate) directory: String,
     pub(crate) timing: RaftTiming,
-    pub(crate) verified: VerifiedConfig,
     pub(crate) memory: Arc<Memory>,
-    /// Whether states may have the format of feature level 18.
-    pub(crate) allows_runs: AtomicBool,
     pub(crate) reserve: Reserve,
     pub(crate) addresses: Addresses,
     pub(crate) registry: Registry,
@@ -68,9 +64,7 @@ impl HostState {
             journal: config.journal.clone(),
             directory: config.directory.clone(),
             timing: config.timing.clone(),
-            verified: config.verified.clone(),
             memory: Memory::new(config.env.tuning()),
-            allows_runs: AtomicBool::new(false),
             reserve,
             addresses: Arc::clone(&config.addresses),
             registry,

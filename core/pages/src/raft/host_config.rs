@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hedgerow_disk::FileError;
 use hedgerow_disk::journal::{DamagedRange, Journal, RecoveredRecord, StreamTag};
-use hedgerow_disk::{VerifiedConfig, VerifiedError};
 use hedgerow_env::{DiskError, Env, GroupId, NodeId, StoreId};
 use hedgerow_net::Rpc;
 use hedgerow_protocol::MemberId;
@@ -40,8 +40,8 @@ pub struct HostConfig {
     pub directory: String,
     /// Times and sizes.
     pub timing: RaftTiming,
-    /// Sizes of the state files' logs.
-    pub verified: VerifiedConfig,
+    /// The room that is held in advance for states that find no space.
+    pub reserve_bytes: u64,
     /// The machines.
     pub machines: Machines,
     /// Where members listen now.
@@ -112,10 +112,10 @@ impl HostError {
     }
 }
 
-impl From<VerifiedError> for HostError {
-    fn from(error: VerifiedError) -> Self {
+impl From<FileError> for HostError {
+    fn from(error: FileError) -> Self {
         match error {
-            VerifiedError::Disk(error) => Self::Disk(error),
+            FileError::Disk(error) => Self::Disk(error),
             error => Self::State(StateError::Damaged(error.to_string())),
         }
     }

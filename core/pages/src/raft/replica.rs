@@ -346,10 +346,6 @@ impl GroupReplica for ReplicaHandle {
     fn quorum_latency(&self) -> Option<Duration> {
         self.0.quorum_latency()
     }
-
-    fn needs_pause(&self) -> bool {
-        self.0.state.store.needs_pause()
-    }
 }
 
 /// Whether `leader`, of whom the replica `me` has heard last, leads in the term of its durable `vote`, which may lag behind.

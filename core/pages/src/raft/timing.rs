@@ -26,7 +26,7 @@ pub struct RaftTiming {
     pub append_entries_max: u64,
     /// Bytes of the newest entries that each log keeps in memory.
     pub log_cache_bytes: usize,
-    /// Most bytes of pages that a state keeps in memory; the node's memory may allow fewer.
+    /// Most bytes of blocks that a state keeps in memory; the node's memory may allow fewer.
     pub state_cache_bytes: usize,
     /// Every row of a state that has no more bytes than this stays in memory.
     pub state_rows_bytes: usize,

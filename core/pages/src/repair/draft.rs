@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hedgerow_disk::{VerifiedConfig, VerifiedFile, descriptors};
+use hedgerow_disk::descriptors;
 use hedgerow_env::{Env, GroupId, ReplicaNumber};
 use hedgerow_protocol::GroupMember;
 
@@ -29,18 +29,13 @@ const CHANGES_BYTES: usize = 8 << 20;
 pub struct StateFiles {
     pub(crate) env: Env,
     pub(crate) directory: String,
-    verified: VerifiedConfig,
 }
 
 impl StateFiles {
     /// Those in `directory`.
     #[must_use]
-    pub fn new(env: Env, directory: String, verified: VerifiedConfig) -> Self {
-        Self {
-            env,
-            directory,
-            verified,
-        }
+    pub fn new(env: Env, directory: String) -> Self {
+        Self { env, directory }
     }
 
     pub(crate) async fn open(
@@ -50,12 +45,8 @@ impl StateFiles {
     ) -> Result<StateStore, HostError> {
         let path = format!("{}/{}", self.directory, state_name(group, replica));
         let env = self.env.clone();
-        if let Some(file) = open_runs(&env, &path, sorted_config(CACHE_BYTES), false).await? {
-            let open = move || StateStore::open_runs(&env, file, 0);
-            return Ok(self.env.blocking("pages-open", open).await?);
-        }
-        let file = VerifiedFile::open(&self.env, &path, self.verified.clone()).await?;
-        let open = move || StateStore::open(&env, file, CACHE_BYTES, 0);
+        let file = open_runs(&env, &path, sorted_config(CACHE_BYTES)).await?;
+        let open = move || StateStore::open(&env, file, 0);
         Ok(self.env.blocking("pages-open", open).await?)
     }
 

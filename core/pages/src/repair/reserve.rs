@@ -11,7 +11,7 @@
 //! runs again only when all of its log is durable; it is not retired for want of room, nor for reads that fail
 //! before they have for a minute.
 //!
-//! So that this is rare, a file in the states' directory holds [`RESERVE_LOGS`] in advance: it is
+//! So that this is rare, a file in the states' directory holds room in advance: it is
 //! given up before any state is refused, and taken again when there is room.
 //! Does not: make room (those who delete do).
 
@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
+use hedgerow_disk::Reserve;
 use hedgerow_disk::journal::{DamagedRange, RecoveredRecord};
-use hedgerow_disk::{Reserve, VerifiedConfig};
 use hedgerow_env::{AbortOnDrop, Backoff, DiskError, Env, GroupId, HaltReason, Instant, event};
 use hedgerow_protocol::{GroupMember, MemberId};
 
@@ -46,16 +46,11 @@ const READ_FOR: Duration = Duration::from_secs(10);
 
 /// The reserve's name in the states' directory.
 pub const RESERVE_NAME: &str = "reserve";
-/// The reserve, in page logs. Deletions and other small changes write over what a state has freed,
-/// and so let the file hardly grow; what they need is their page logs, which take their room when
-/// they first fill up. Two of them, and one as much for states that grow all the same.
-const RESERVE_LOGS: u64 = 3;
 /// Pause between two looks whether the reserve is to be taken again.
 const RESERVE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The reserve of the states in `directory`, not held yet.
-pub(crate) fn new_reserve(env: &Env, directory: &str, verified: &VerifiedConfig) -> Reserve {
-    let bytes = RESERVE_LOGS * verified.log_bytes;
+pub(crate) fn new_reserve(env: &Env, directory: &str, bytes: u64) -> Reserve {
     Reserve::new(env, format!("{directory}/{RESERVE_NAME}"), bytes)
 }
 

@@ -7,13 +7,14 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use hedgerow_disk::sorted::ScrubCursor;
 use hedgerow_disk::{Checked, Finding, StructureCursor};
 use hedgerow_env::{Env, GroupId, event};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::supervisor::Supervisor;
 use crate::raft::replica::Replica;
-use crate::store::state_store::{StateCursor, StateStore};
+use crate::store::state_store::StateStore;
 
 /// With a turn every 20 s, a pass over 20 GiB takes 14 hours.
 const TURN_BYTES: u64 = 8 << 20;
@@ -24,7 +25,7 @@ pub(super) const STRUCTURE_BYTES: u64 = 1 << 20;
 pub(crate) struct StatePass {
     group: GroupId,
     store: Weak<StateStore>,
-    cursor: StateCursor,
+    cursor: ScrubCursor,
     /// The worst so far.
     pub(crate) finding: Finding,
 }
@@ -75,7 +76,7 @@ impl StatePass {
         Some(Self {
             group,
             store: Arc::downgrade(&supervisor.upgrade()?.host.running(group)?.state.store),
-            cursor: StateCursor::default(),
+            cursor: ScrubCursor::default(),
             finding: Finding::Intact,
         })
     }

@@ -59,10 +59,6 @@ impl Machine for RootMachine {
     fn check_level(&self, state: &dyn View) -> Result<(), StateError> {
         check_level(Self::feature_level(state)?)
     }
-
-    fn level(&self, state: &dyn View) -> Result<u16, StateError> {
-        Self::feature_level(state)
-    }
 }
 
 fn create_disk(

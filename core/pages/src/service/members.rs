@@ -15,8 +15,6 @@ pub(super) async fn answer(replica: &dyn GroupReplica, body: &GroupBody) -> Opti
     Some(match body {
         GroupBody::Members => members(replica).await,
         GroupBody::FindLeader { silent } => find_leader(replica, *silent).await,
-        // Only a leader that looks for a successor asks, and its deadline bounds the wait.
-        GroupBody::QuorumLatency if replica.needs_pause() => std::future::pending().await,
         GroupBody::QuorumLatency => {
             let latency = replica.quorum_latency();
             let microseconds = latency.and_then(|latency| latency.as_micros().try_into().ok());

@@ -67,10 +67,6 @@ impl Machine for ShardMachine {
     fn check_level(&self, state: &dyn View) -> Result<(), StateError> {
         check_level(Self::feature_level(state)?)
     }
-
-    fn level(&self, state: &dyn View) -> Result<u16, StateError> {
-        Self::feature_level(state)
-    }
 }
 
 fn apply_one(apply: &mut Apply<'_>, command: &ShardCommand) -> Result<ShardOutcome, Stop> {

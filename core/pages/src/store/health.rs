@@ -1,4 +1,4 @@
-//! [`Health`]: what has gone wrong with a state, in either format.
+//! [`Health`]: what has gone wrong with a state.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,10 +1,9 @@
 //! [`Memory`]: how the replicas of one node divide [`MemoryShare::Pages`].
 //!
 //! Invariants: the caches of all replicas fit three quarters of the share, apart from a small minimum for each;
-//! their rows fit the last quarter, apart from what the entries being applied add. A state's checksum table
-//! takes from its cache as it opens, and what it grows by from the rows, down to a quarter of their room.
-//! Does not: resize a cache, which redb cannot do. A replica that opens late gets a smaller one, and reads more
-//! through the operating system's.
+//! their rows fit the last quarter, apart from what the entries being applied add.
+//! Does not: resize a cache. A replica that opens late gets a smaller one, and reads more through the operating
+//! system's.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -16,23 +15,14 @@ use super::state_store::StateStore;
 /// The first replica gets this part of the caches' memory, the next one part more of the rest, and so on: any number
 /// of them fit.
 const FIRST_PART: usize = 9;
-/// Holds the upper levels of a tree.
+/// Holds the indexes of a few tables.
 const GRANT_BYTES_MIN: usize = 128 << 10;
-
-/// A state's checksum table has 16 bytes for each page of 4 KiB.
-const CHECKSUM_SHARE: u64 = 256;
-
-fn checksum_bytes(file_bytes: u64) -> usize {
-    usize::try_from(file_bytes / CHECKSUM_SHARE).unwrap_or(usize::MAX)
-}
 
 /// The memory of all replicas of a node.
 pub(crate) struct Memory {
     caches: Mutex<Caches>,
     rows_bytes: AtomicUsize,
     rows_bytes_max: usize,
-    /// What checksum tables have grown by since their states were opened.
-    grown_bytes: AtomicUsize,
     stores: Mutex<Vec<Weak<StateStore>>>,
 }
 
@@ -47,9 +37,6 @@ pub(crate) struct Grant {
     memory: Arc<Memory>,
     bytes: usize,
     rows_bytes: AtomicUsize,
-    /// The part of its checksum table that its cache has made room for.
-    opened_bytes: AtomicUsize,
-    grown_bytes: AtomicUsize,
 }
 
 impl Memory {
@@ -63,7 +50,6 @@ impl Memory {
             }),
             rows_bytes: AtomicUsize::new(0),
             rows_bytes_max: share / 4,
-            grown_bytes: AtomicUsize::new(0),
             stores: Mutex::default(),
         })
     }
@@ -88,35 +74,14 @@ impl Memory {
             memory: Arc::clone(self),
             bytes,
             rows_bytes: AtomicUsize::new(0),
-            opened_bytes: AtomicUsize::new(0),
-            grown_bytes: AtomicUsize::new(0),
         }
     }
 }
 
 impl Grant {
-    /// For redb's pages, beside the checksum table of a file of `file_bytes`.
-    pub(crate) fn page_cache_bytes(&self, file_bytes: u64) -> usize {
-        self.bytes / 4 * 3 - checksum_bytes(file_bytes).min(self.bytes / 2)
-    }
-
-    /// The length of the file that [`Self::page_cache_bytes`] was asked for.
-    pub(super) fn set_opened_bytes(&self, file_bytes: u64) {
-        let taken = self.page_cache_bytes(0) - self.page_cache_bytes(file_bytes);
-        self.opened_bytes.store(taken, Ordering::Relaxed);
-    }
-
-    /// For one caller at a time.
-    pub(super) fn set_file_bytes(&self, file_bytes: u64) {
-        let opened = self.opened_bytes.load(Ordering::Relaxed);
-        let grown = checksum_bytes(file_bytes).saturating_sub(opened);
-        let change = grown.wrapping_sub(self.grown_bytes.swap(grown, Ordering::Relaxed));
-        self.memory.grown_bytes.fetch_add(change, Ordering::Relaxed);
-    }
-
-    /// For pages that wait for a sync.
-    pub(crate) fn dirty_bytes(&self) -> usize {
-        self.bytes / 8
+    /// For the blocks of its sorted file.
+    pub(crate) fn block_cache_bytes(&self) -> usize {
+        self.bytes / 4 * 3
     }
 
     /// For the newest log entries.
@@ -146,18 +111,12 @@ impl Grant {
     /// What is left for the rows of all replicas.
     pub(super) fn rows_room(&self) -> usize {
         let used = self.memory.rows_bytes.load(Ordering::Relaxed);
-        self.rows_bytes_max().saturating_sub(used)
-    }
-
-    fn rows_bytes_max(&self) -> usize {
-        let most = self.memory.rows_bytes_max;
-        let grown = self.memory.grown_bytes.load(Ordering::Relaxed);
-        most - grown.min(most / 4 * 3)
+        self.memory.rows_bytes_max.saturating_sub(used)
     }
 
     /// Whether rows should be written to their tables now, while entries have room to go on beside that.
     pub(crate) fn is_crowded(&self) -> bool {
-        self.rows_room() <= self.rows_bytes_max() / 3
+        self.rows_room() <= self.memory.rows_bytes_max / 3
     }
 
     /// The state with the most rows in memory, if that is crowded.
@@ -168,7 +127,7 @@ impl Grant {
         let stores = self.memory.stores().clone();
         let stores = stores.iter().filter_map(Weak::upgrade);
         stores
-            .filter(|store| !store.is_closed() && !store.is_compacting())
+            .filter(|store| !store.is_closed())
             .max_by_key(|store| store.rows_bytes())
     }
 }
@@ -176,7 +135,6 @@ impl Grant {
 impl Drop for Grant {
     fn drop(&mut self) {
         self.set_rows_bytes(0);
-        self.set_file_bytes(0);
         let mut caches = self.memory.caches();
         caches.bytes -= self.bytes;
         caches.grants -= 1;
@@ -195,21 +153,8 @@ mod tests {
         let total: usize = grants.iter().map(|grant| grant.bytes).sum();
         assert!(total as u64 <= tuning.share(MemoryShare::Pages) / 4 * 3);
         let first = grants[0].bytes;
-        assert!(grants[0].page_cache_bytes(0) >= 8 << 20);
+        assert!(grants[0].block_cache_bytes() >= 8 << 20);
         drop(grants);
         assert_eq!(memory.grant().bytes, first);
-    }
-
-    #[test]
-    fn a_checksum_table_takes_from_the_cache_and_its_growth_from_the_rows() {
-        let memory = Memory::new(&Tuning::default());
-        let (grant, other) = (memory.grant(), memory.grant());
-        let (cache, room) = (grant.page_cache_bytes(0), grant.rows_room());
-        assert_eq!(grant.page_cache_bytes(1 << 30), cache - (4 << 20));
-        grant.set_opened_bytes(1 << 30);
-        grant.set_file_bytes(3 << 30);
-        assert_eq!(other.rows_room(), room - (8 << 20));
-        drop(grant);
-        assert_eq!(other.rows_room(), room);
     }
 }

@@ -1,10 +1,9 @@
 //! A replica's state: its committed rows on the drive, and the changed ones in memory.
 //!
-//! `state_store` is the state. Its rows are in sorted runs (`runs`), or in redb (`btree/`).
-//! This folder alone names redb.
+//! `state_store` is the state. Its rows are in sorted runs (`runs`).
 //! Does not: know the log, other replicas, or what keys mean.
 
-pub(crate) mod btree;
+pub(crate) mod changes;
 pub(crate) mod chunks;
 pub(crate) mod health;
 pub(crate) mod memory;
@@ -16,5 +15,3 @@ pub(crate) mod staging;
 pub(crate) mod state_names;
 pub(crate) mod state_store;
 mod views;
-
-pub use state_names::RUNS_SUFFIX;

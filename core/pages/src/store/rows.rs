@@ -11,7 +11,7 @@ use std::iter::Peekable;
 
 use hedgerow_disk::sorted::Direction;
 
-use super::btree::changes::Changes;
+use super::changes::Changes;
 use super::row_key::RowKey;
 use super::views::Reading;
 use crate::state::{Pair, StateError, Update, View};

@@ -1,18 +1,18 @@
-//! [`Runs`]: a replica's rows in a sorted file, which is their format from feature level 18 on.
+//! [`Runs`]: a replica's rows in a sorted file.
 //!
-//! Invariants: the last applied log id is the note of each commit; failures have the same effects as in
-//! `backend`; a merge that finds no space leaves the replica running.
+//! Invariants: the last applied log id is the note of each commit; a write or sync that the device fails halts
+//! the node; damage, a failed read and a lack of space stop this replica alone; a merge that finds no space leaves
+//! the replica running.
 //! Does not: keep changes in memory (`state_store` does), or decide when to merge (`merging` does).
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use hedgerow_disk::VerifiedError;
+use hedgerow_disk::FileError;
 use hedgerow_disk::sorted::{BulkLoad, Snapshot, SortedConfig, SortedFile};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{DiskError, Env, HaltReason, Knob};
-use redb::Durability;
+use hedgerow_env::{DiskError, Env, HaltReason, Knob, Phase};
 
-use super::btree::changes::Changes;
+use super::changes::Changes;
 use super::health::Health;
 use super::state_store::Applied;
 use super::views::Reading;
@@ -23,6 +23,13 @@ pub(crate) fn sorted_config(cache_bytes: usize) -> SortedConfig {
     config.table_bytes = Knob::RunTableBytes.of(config.table_bytes);
     config.cache_bytes = cache_bytes;
     config
+}
+
+/// Whether a commit must survive a crash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Durability {
+    None,
+    Immediate,
 }
 
 /// Records the failures of one file in its replica's health.
@@ -37,18 +44,18 @@ impl Failures {
         Self { env, health }
     }
 
-    pub(crate) fn check<T>(&self, result: Result<T, VerifiedError>) -> Result<T, StateError> {
+    pub(crate) fn check<T>(&self, result: Result<T, FileError>) -> Result<T, StateError> {
         result.map_err(|error| {
             let text = error.to_string();
             match error {
-                VerifiedError::Disk(DiskError::NoSpace { .. }) => self.health.set_full(),
-                VerifiedError::Disk(DiskError::Device {
+                FileError::Disk(DiskError::NoSpace { .. }) => self.health.set_full(),
+                FileError::Disk(DiskError::Device {
                     operation: "read", ..
                 }) => self.health.set_unreadable(),
-                VerifiedError::Disk(_) => {
+                FileError::Disk(_) => {
                     (self.env).halt(HaltReason::DiskFailed(format!("Pages state: {text}")));
                 }
-                _ => self.health.set_damaged(),
+                FileError::Damaged { .. } => self.health.set_damaged(),
             }
             self.health.error(text)
         })
@@ -79,14 +86,14 @@ impl Runs {
         }
     }
 
-    fn run<T>(&self, call: impl FnOnce() -> Result<T, VerifiedError>) -> Result<T, StateError> {
+    fn run<T>(&self, call: impl FnOnce() -> Result<T, FileError>) -> Result<T, StateError> {
         self.failures.check_running()?;
         self.failures.check(call())
     }
 
     fn reading_of(&self, snapshot: Snapshot) -> Reading {
         let failures = Arc::clone(&self.failures);
-        Reading::Runs { snapshot, failures }
+        Reading { snapshot, failures }
     }
 
     pub(crate) fn reading(&self) -> Reading {
@@ -97,7 +104,7 @@ impl Runs {
         Applied::decode(self.file.snapshot().note())
     }
 
-    pub(crate) fn write(
+    pub(super) fn write(
         &self,
         changes: &Changes,
         applied: &Applied,
@@ -110,6 +117,7 @@ impl Runs {
             };
             self.file.commit(changes.rows(), note)?;
             if matches!(durability, Durability::Immediate) {
+                let _phase = self.failures.env.phase(Phase::WriteBack);
                 self.file.persist()?;
             }
             if active(Mutant::AppliedIndexApart) {
@@ -122,10 +130,10 @@ impl Runs {
     /// Runs a step of merging or shrinking. False if there is nothing to do, or no space to do it.
     pub(crate) fn maintain(
         &self,
-        step: impl FnOnce(&SortedFile) -> Result<bool, VerifiedError>,
+        step: impl FnOnce(&SortedFile) -> Result<bool, FileError>,
     ) -> Result<bool, StateError> {
         self.run(|| match step(&self.file) {
-            Err(VerifiedError::Disk(DiskError::NoSpace { .. })) => Ok(false),
+            Err(FileError::Disk(DiskError::NoSpace { .. })) => Ok(false),
             outcome => outcome,
         })
     }

@@ -10,10 +10,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use hedgerow_disk::Reserve;
-
-use super::btree::conversion::Progress;
-use super::btree::engine::Engine;
+use super::runs::Runs;
 use super::state_store::{Applied, StateStore};
 use crate::raft_types::{LogId, SnapshotMeta};
 use crate::state::{Machine, Pair, StateError};
@@ -65,21 +62,6 @@ impl Staging {
         self.stage().sealed
     }
 
-    /// Ends the conversion of `store`. A transfer that is under way begins again, and one that is complete wins.
-    pub(crate) fn switch_to_runs(
-        &self,
-        store: &StateStore,
-        reserve: Reserve,
-    ) -> Result<Progress, StateError> {
-        let mut stage = self.stage();
-        if stage.sealed {
-            store.discard_conversion();
-        } else {
-            *stage = Stage::default();
-        }
-        store.switch_to_runs(reserve)
-    }
-
     /// Begins `snapshot`, or resumes it: answers the key after which to go on.
     pub(crate) fn begin(
         &self,
@@ -91,7 +73,10 @@ impl Staging {
             return Err(StagingError::Busy);
         }
         if stage.snapshot != Some(snapshot) {
-            store.alone(Engine::clear_incoming)?;
+            store.alone(|runs| {
+                runs.clear_incoming();
+                Ok(())
+            })?;
             *stage = Stage {
                 snapshot: Some(snapshot),
                 ..Stage::default()
@@ -121,7 +106,7 @@ impl Staging {
         if stage.last_key.as_deref() != after || !is_ascending(after, pairs) {
             return Err(StagingError::OutOfStep);
         }
-        store.alone(|engine| engine.add_incoming(pairs))?;
+        store.alone(|runs| runs.add_incoming(pairs))?;
         stage.last_key = Some(last.clone());
         Ok(stage.last_key.clone())
     }
@@ -140,7 +125,7 @@ impl Staging {
         if stage.snapshot != Some(snapshot) {
             return Err(StagingError::OutOfStep);
         }
-        if store.alone(Engine::incoming_length)? != length {
+        if store.alone(|runs| Ok(runs.incoming_length()))? != length {
             // Begin from nothing next time: what is here does not fit what was sent.
             *stage = Stage::default();
             return Err(StagingError::OutOfStep);
@@ -175,7 +160,7 @@ impl Staged {
             Some(self.snapshot),
             "the snapshot that was sealed"
         );
-        machine.check_level(&store.alone(Engine::incoming)?)?;
+        machine.check_level(&store.alone(Runs::incoming)?)?;
         store.replace(Applied {
             log_id: meta.last_log_id,
             membership: meta.last_membership.clone(),

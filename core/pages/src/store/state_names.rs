@@ -2,13 +2,18 @@
 
 use hedgerow_env::{GroupId, ReplicaNumber};
 
-/// What the name of a replica's state file ends with; the files beside it add to it.
+/// What the name of a replica's state ends with. The names of its files add to it.
 pub(crate) const STATE_SUFFIX: &str = ".state";
 
-/// What the name of a state file ends with if it is in sorted runs.
-pub const RUNS_SUFFIX: &str = ".runs";
+/// What the name of a state's sorted file adds.
+const RUNS_SUFFIX: &str = ".runs";
 
-/// The name of a replica's state file.
+/// The sorted file of the state at `path`.
+pub(crate) fn runs_path(path: &str) -> String {
+    format!("{path}{RUNS_SUFFIX}")
+}
+
+/// The name of a replica's state.
 pub(crate) fn state_name(group: GroupId, replica: ReplicaNumber) -> String {
     format!("{group}-{replica}{STATE_SUFFIX}")
 }

@@ -1,4 +1,4 @@
-//! One replica's state: its committed rows with the last applied log id ([`Engine`]), and above them
+//! One replica's state: its committed rows with the last applied log id ([`Runs`]), and above them
 //! the rows that changed since.
 //!
 //! Invariants: state and last applied log id and membership change in one transaction,
@@ -15,27 +15,21 @@
 mod scrub;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use bytes::Bytes;
+use hedgerow_disk::FileError;
 use hedgerow_disk::sorted::SortedFile;
-use hedgerow_disk::{Reserve, VerifiedError, VerifiedFile};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Env, Knob};
-use hedgerow_protocol::{LEVEL_GRAINS, decode, encode};
+use hedgerow_protocol::{decode, encode};
 use openraft::EntryPayload;
-use redb::Durability;
 use tokio::sync::Notify;
 
-pub(crate) use self::scrub::StateCursor;
-use super::btree::changes::Changes;
-use super::btree::conversion::{self, Conversion};
-use super::btree::engine::Engine;
-use super::btree::tree::BTree;
 use super::health::Health;
 use super::memory::Grant;
 use super::rows::{Applying, Present, Rows};
-use super::runs::Runs;
+use super::runs::{Durability, Runs};
 use super::views::Reading;
 use crate::raft_types::{Entry, LogId, Outcomes, StoredApplied, StoredMembership};
 use crate::state::{Machine, StateError, Update, View};
@@ -87,10 +81,6 @@ struct Progress {
     deleted_rows: usize,
     /// Rows of the table, as of the last commit.
     table_rows: u64,
-    /// The length of its file, as of the last call.
-    file_bytes: u64,
-    /// The engine, if that has sorted runs.
-    runs: Option<Arc<Runs>>,
 }
 
 /// The state as it is now. Locked before [`Progress`].
@@ -107,31 +97,26 @@ struct Now {
 
 /// The state of one replica.
 pub(crate) struct StateStore {
-    // Dropped before the engine. The error is what a call failed with: what was in memory then may be gone
+    // The error is what a call failed with: what was in memory then may be gone
     // from here, though not from the log, and readers must not go back behind it.
     now: RwLock<Result<Now, StateError>>,
-    /// Written only to compact or convert it, by who holds `committing` and `now`.
-    engine: RwLock<Engine>,
+    runs: Runs,
     env: Env,
     health: Arc<Health>,
     progress: Mutex<Progress>,
     rows_bytes_max: usize,
     /// Held over a step of merging. Locked before `committing`.
     maintaining: Mutex<()>,
-    /// Held over every write transaction, which also updates the conversion under way. Locked before `now`.
-    committing: Mutex<Option<Conversion>>,
+    /// Held over every write transaction. Locked before `now`.
+    committing: Mutex<()>,
     /// Notified when sorted runs are due to be merged.
     merge_due: Arc<Notify>,
     /// The replica has stopped, so nobody else may begin a commit for it.
     is_closed: AtomicBool,
-    is_compacting: AtomicBool,
-    needs_pause: AtomicBool,
     grant: Option<Grant>,
-    /// Tells the feature level of the state.
-    machine: Option<Arc<dyn Machine>>,
 }
 
-type Committing<'a> = MutexGuard<'a, Option<Conversion>>;
+type Committing<'a> = MutexGuard<'a, ()>;
 
 /// A consistent view and what it reflects.
 pub(crate) struct StateView {
@@ -140,52 +125,25 @@ pub(crate) struct StateView {
 }
 
 impl StateStore {
-    /// Opens the state in `file`; an empty file becomes an empty, durable state. Up to `cache_bytes` of its
-    /// pages stay in memory, and every row of a state of no more than `rows_bytes_max`.
+    /// Opens the state in `file`. Every row of a state of no more than `rows_bytes_max` stays in memory.
     pub(crate) fn open(
-        env: &Env,
-        file: VerifiedFile,
-        cache_bytes: usize,
-        rows_bytes_max: usize,
-    ) -> Result<Self, StateError> {
-        let health = Arc::new(Health::default());
-        let tree = BTree::open(env, file, cache_bytes, Arc::clone(&health))?;
-        Self::above(env, Engine::BTree(Box::new(tree)), health, rows_bytes_max)
-    }
-
-    /// The same for a state in sorted runs.
-    pub(crate) fn open_runs(
         env: &Env,
         file: SortedFile,
         rows_bytes_max: usize,
     ) -> Result<Self, StateError> {
         let health = Arc::new(Health::default());
         let runs = Runs::new(env, file, Arc::clone(&health));
-        Self::above(env, Engine::Runs(Arc::new(runs)), health, rows_bytes_max)
-    }
-
-    fn above(
-        env: &Env,
-        engine: Engine,
-        health: Arc<Health>,
-        rows_bytes_max: usize,
-    ) -> Result<Self, StateError> {
-        let (now, applied) = (now(&engine, rows_bytes_max)?, engine.applied()?);
+        let (now, applied) = (now(&runs, rows_bytes_max)?, runs.applied()?);
         let progress = Progress {
             durable: applied.log_id,
             applied,
             unsynced_bytes: 0,
             deleted_rows: 0,
-            table_rows: now.table.estimated_length()?,
-            file_bytes: engine.file_bytes(),
-            runs: match &engine {
-                Engine::BTree(_) => None,
-                Engine::Runs(runs) => Some(Arc::clone(runs)),
-            },
+            table_rows: now.table.estimated_length(),
         };
         Ok(Self {
             now: RwLock::new(Ok(now)),
-            engine: RwLock::new(engine),
+            runs,
             env: env.clone(),
             health,
             progress: Mutex::new(progress),
@@ -194,23 +152,13 @@ impl StateStore {
             committing: Mutex::default(),
             merge_due: Arc::default(),
             is_closed: AtomicBool::new(false),
-            is_compacting: AtomicBool::new(false),
-            needs_pause: AtomicBool::new(false),
             grant: None,
-            machine: None,
         })
-    }
-
-    /// Writes large commits in steps, once `machine` finds a level in the table that keeps older builds out.
-    pub(crate) fn of(mut self, machine: Arc<dyn Machine>) -> Self {
-        self.machine = Some(machine);
-        self
     }
 
     /// Counts its rows against the node's memory from now on.
     pub(crate) fn within(mut self, grant: Grant) -> Result<Self, StateError> {
         let room = grant.rows_room();
-        grant.set_opened_bytes(self.engine().checksummed_bytes());
         self.grant = Some(grant);
         self.write(|now| {
             if now.rows.memory_bytes() > room {
@@ -252,70 +200,10 @@ impl StateStore {
         if let Err(error) = &outcome {
             *now = Err(error.clone());
         }
-        let engine = self.engine();
-        self.progress().file_bytes = engine.file_bytes();
         if let Some(grant) = &self.grant {
             grant.set_rows_bytes(now.as_ref().map_or(0, |now| now.rows.memory_bytes()));
-            grant.set_file_bytes(engine.checksummed_bytes());
         }
         outcome
-    }
-
-    fn engine(&self) -> RwLockReadGuard<'_, Engine> {
-        self.engine.read().expect("no panic under this lock")
-    }
-
-    fn engine_mut(&self) -> RwLockWriteGuard<'_, Engine> {
-        self.engine.write().expect("no panic under this lock")
-    }
-
-    /// Moves the pages of redb to the front of the file, and cuts the rest off. Entries and readers wait
-    /// meanwhile. False if a view of it is open.
-    pub(crate) fn compact(&self) -> Result<bool, StateError> {
-        self.is_compacting.store(true, Ordering::Release);
-        let outcome = self.compact_now();
-        self.is_compacting.store(false, Ordering::Release);
-        outcome
-    }
-
-    /// Whether another replica that asked it to evict its rows would wait long.
-    pub(super) fn is_compacting(&self) -> bool {
-        self.is_compacting.load(Ordering::Acquire)
-    }
-
-    /// Whether a compaction that is too long for a leader is due, or under way.
-    pub(crate) fn needs_pause(&self) -> bool {
-        self.needs_pause.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn set_needs_pause(&self, needs_pause: bool) {
-        self.needs_pause.store(needs_pause, Ordering::Release);
-    }
-
-    fn compact_now(&self) -> Result<bool, StateError> {
-        let mut committing = self.committing();
-        if self.is_closed() {
-            return Ok(false);
-        }
-        self.commit_changes(&mut committing, Durability::Immediate)?;
-        let mut now = self.now.write().expect("no panic under this lock");
-        let is_committed = now.as_ref().map_err(Clone::clone)?.is_committed;
-        let placeholder = Err(StateError::Damaged("a compaction has not ended".into()));
-        // Its reading of the table would keep every page in place.
-        let Now { rows, table, .. } = std::mem::replace(&mut *now, placeholder)?;
-        drop(table);
-        let outcome = match &mut *self.engine_mut() {
-            Engine::BTree(tree) => tree.compact(),
-            Engine::Runs(_) => Ok(false),
-        };
-        let table = outcome.clone().and_then(|_| self.engine().reading());
-        *now = table.map(|table| Now {
-            rows,
-            table,
-            was_heavy: false,
-            is_committed,
-        });
-        self.write_locked(&mut now, |_| outcome)
     }
 
     fn committing(&self) -> Committing<'_> {
@@ -325,14 +213,13 @@ impl StateStore {
     /// Runs `act` between two commits; what entries changed stays as it is.
     pub(super) fn alone<T>(
         &self,
-        act: impl FnOnce(&Engine) -> Result<T, StateError>,
+        act: impl FnOnce(&Runs) -> Result<T, StateError>,
     ) -> Result<T, StateError> {
         let _committing = self.committing();
         self.write(|now| {
-            let engine = self.engine();
-            let value = act(&engine)?;
+            let value = act(&self.runs)?;
             // The former one keeps pages that are free now.
-            now.table = engine.reading()?;
+            now.table = self.runs.reading();
             Ok(value)
         })
     }
@@ -340,7 +227,7 @@ impl StateStore {
     /// Commits what entries have changed so far, and returns up to where. Later ones are applied meanwhile.
     fn commit_changes(
         &self,
-        committing: &mut Committing<'_>,
+        _committing: &Committing<'_>,
         durability: Durability,
     ) -> Result<Applied, StateError> {
         let is_durable = matches!(durability, Durability::Immediate);
@@ -351,13 +238,13 @@ impl StateStore {
             progress.deleted_rows = 0;
             Ok((changes, progress.applied.clone(), progress.unsynced_bytes))
         })?;
-        let table = self.write_changes(&changes, &applied, durability);
-        committing.take_if(|conversion| table.is_err() || conversion.mirror(&changes).is_err());
+        let written = self.runs.write(&changes, &applied, durability);
+        let table = written.map(|()| self.runs.reading());
         self.request_merge();
         self.write(|now| {
             now.table = table?;
             now.rows.end_commit();
-            self.progress().table_rows = now.table.estimated_length()?;
+            self.progress().table_rows = now.table.estimated_length();
             if is_durable {
                 let mut progress = self.progress();
                 progress.durable = applied.log_id;
@@ -367,40 +254,9 @@ impl StateStore {
         })
     }
 
-    fn write_changes(
-        &self,
-        changes: &Changes,
-        applied: &Applied,
-        durability: Durability,
-    ) -> Result<Reading, StateError> {
-        let engine = self.engine();
-        match &*engine {
-            Engine::Runs(runs) => runs.write(changes, applied, durability)?,
-            Engine::BTree(tree) => match self.piece_rows(tree, changes)? {
-                None => tree.write(changes, applied, durability)?,
-                // The rows in memory hide what a piece lacks. The former table keeps pages that are free.
-                Some(rows) => tree.write_in_pieces((changes, rows), applied, |table| {
-                    self.write(|now| Ok(std::mem::replace(&mut now.table, table)))
-                        .map(drop)
-                })?,
-            },
-        }
-        engine.reading()
-    }
-
-    /// The rows of each step, if `changes` are to be written in several.
-    fn piece_rows(&self, tree: &BTree, changes: &Changes) -> Result<Option<usize>, StateError> {
-        let reading = tree.reading()?;
-        let rows = changes.piece_rows(reading.length()?);
-        match &self.machine {
-            Some(machine) if rows.is_some() && machine.level(&reading)? >= LEVEL_GRAINS => Ok(rows),
-            _ => Ok(None),
-        }
-    }
-
-    /// Its sorted runs, unless it is in redb. That does not block.
-    pub(crate) fn runs(&self) -> Option<Arc<Runs>> {
-        self.progress().runs.clone()
+    /// The file of its committed rows.
+    pub(crate) fn file(&self) -> &SortedFile {
+        &self.runs.file
     }
 
     pub(super) fn merge_due(&self) -> Arc<Notify> {
@@ -409,7 +265,7 @@ impl StateStore {
 
     /// Wakes the task that merges, if there is work for it.
     pub(crate) fn request_merge(&self) {
-        if self.runs().is_some_and(|runs| runs.file.is_merge_due()) {
+        if self.file().is_merge_due() {
             self.merge_due.notify_one();
         }
     }
@@ -417,65 +273,14 @@ impl StateStore {
     /// Runs a `step` of merging or shrinking beside entries and commits. False if it had nothing to do.
     pub(crate) fn maintain(
         &self,
-        step: impl FnOnce(&SortedFile) -> Result<bool, VerifiedError>,
+        step: impl FnOnce(&SortedFile) -> Result<bool, FileError>,
     ) -> Result<bool, StateError> {
         let _maintaining = self.maintaining.lock().expect("no panic under this lock");
-        let Some(runs) = self.runs().filter(|_| !self.is_closed()) else {
+        if self.is_closed() {
             return Ok(false);
-        };
-        let outcome = runs.maintain(step);
+        }
+        let outcome = self.runs.maintain(step);
         self.alone(|_| outcome)
-    }
-
-    /// Copies its rows to `file` from now on, by [`Self::conversion_step`].
-    pub(crate) fn begin_conversion(&self, file: SortedFile) {
-        *self.committing() = Some(Conversion::new(file));
-    }
-
-    pub(crate) fn conversion_step(&self) -> Result<conversion::Progress, StateError> {
-        let mut committing = self.committing();
-        let Some(mut conversion) = committing.take().filter(|_| !self.is_closed()) else {
-            return Ok(conversion::Progress::interrupted());
-        };
-        let committed = self.write(|_| self.engine().reading())?;
-        let progress = conversion.step(&committed)?;
-        if !matches!(progress, conversion::Progress::Discarded(_)) {
-            *committing = Some(conversion);
-        }
-        Ok(progress)
-    }
-
-    pub(super) fn discard_conversion(&self) {
-        *self.committing() = None;
-    }
-
-    /// Makes a complete copy the state, durably. A snapshot that is being received is lost.
-    pub(crate) fn switch_to_runs(
-        &self,
-        reserve: Reserve,
-    ) -> Result<conversion::Progress, StateError> {
-        let mut committing = self.committing();
-        let is_ready = |conversion: &Conversion| conversion.is_complete() && !self.is_closed();
-        let Some(Conversion { file, .. }) = committing.take().filter(is_ready) else {
-            return Ok(conversion::Progress::interrupted());
-        };
-        let applied = self.write(|_| self.engine().applied())?;
-        file.use_reserve(reserve);
-        let runs = Arc::new(Runs::new(&self.env, file, Arc::clone(&self.health)));
-        let written = runs.write(&Changes::default(), &applied, Durability::Immediate);
-        let former = self.write(|now| {
-            written?;
-            now.table = runs.reading();
-            self.progress().runs = Some(Arc::clone(&runs));
-            Ok(std::mem::replace(
-                &mut *self.engine_mut(),
-                Engine::Runs(runs),
-            ))
-        })?;
-        if let Engine::BTree(tree) = former {
-            tree.abandon();
-        }
-        Ok(conversion::Progress::Complete)
     }
 
     /// What was applied last.
@@ -490,8 +295,7 @@ impl StateStore {
 
     /// Its rows as of the last commit, and the length of its file.
     pub(crate) fn size(&self) -> (u64, u64) {
-        let progress = self.progress();
-        (progress.table_rows, progress.file_bytes)
+        (self.progress().table_rows, self.file().file_bytes())
     }
 
     /// The last applied log id that survives any crash.
@@ -610,10 +414,10 @@ impl StateStore {
         if !self.is_due() {
             return Ok(());
         }
-        let mut committing = self.committing();
+        let committing = self.committing();
         match self.due(1) {
             Some(durability) if !self.is_closed() => {
-                self.commit_changes(&mut committing, durability).map(drop)
+                self.commit_changes(&committing, durability).map(drop)
             }
             _ => Ok(()),
         }
@@ -632,7 +436,7 @@ impl StateStore {
     }
 
     fn evict_rows(&self) -> Result<(), StateError> {
-        let mut committing = self.committing();
+        let committing = self.committing();
         if !self.is_crowded() || self.is_closed() {
             return Ok(());
         }
@@ -641,7 +445,7 @@ impl StateStore {
             Ok(now.is_committed)
         })?;
         if !is_committed {
-            self.commit_changes(&mut committing, Durability::None)?;
+            self.commit_changes(&committing, Durability::None)?;
         }
         Ok(())
     }
@@ -659,17 +463,17 @@ impl StateStore {
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
         drop(self.maintaining.lock());
-        self.discard_conversion();
+        drop(self.committing());
     }
 
     /// Makes everything applied so far durable and answers what that is.
     pub(crate) fn make_durable(&self) -> Result<Applied, StateError> {
-        let mut committing = self.committing();
+        let committing = self.committing();
         let applied = self.write(|_| Ok(self.applied()))?;
         if self.durable() == applied.log_id {
             return Ok(applied);
         }
-        self.commit_changes(&mut committing, Durability::Immediate)
+        self.commit_changes(&committing, Durability::Immediate)
     }
 
     /// Lets `change` write rows outside any log. They are committed when they take `bytes_max`.
@@ -686,7 +490,7 @@ impl StateStore {
             Ok((value, now.rows.memory_bytes()))
         })?;
         if bytes >= bytes_max {
-            self.commit_changes(&mut self.committing(), Durability::Immediate)?;
+            self.commit_changes(&self.committing(), Durability::Immediate)?;
         }
         Ok(value)
     }
@@ -713,28 +517,26 @@ impl StateStore {
 
     /// A consistent view of the present that stays as it is.
     pub(crate) fn view(&self) -> Result<StateView, StateError> {
-        let mut committing = self.committing();
+        let committing = self.committing();
         let applied = match self.write(|now| Ok(now.is_committed.then(|| self.applied())))? {
             Some(applied) => applied,
-            None => self.commit_changes(&mut committing, Durability::None)?,
+            None => self.commit_changes(&committing, Durability::None)?,
         };
-        let reading = self.write(|_| self.engine().reading())?;
+        let reading = self.write(|_| Ok(self.runs.reading()))?;
         Ok(StateView { reading, applied })
     }
 
     /// Replaces the contents by the snapshot that was received, durably, in one transaction.
     pub(crate) fn replace(&self, applied: Applied) -> Result<(), StateError> {
-        let mut committing = self.committing();
-        *committing = None;
+        let _committing = self.committing();
         self.write(|former| {
-            let engine = self.engine();
-            engine.replace(&applied)?;
-            *former = now(&engine, self.rows_bytes_max)?;
+            self.runs.replace(&applied)?;
+            *former = now(&self.runs, self.rows_bytes_max)?;
             let mut progress = self.progress();
             progress.durable = applied.log_id;
             progress.unsynced_bytes = 0;
             progress.deleted_rows = 0;
-            progress.table_rows = former.table.estimated_length()?;
+            progress.table_rows = former.table.estimated_length();
             progress.applied = applied;
             Ok(())
         })
@@ -742,8 +544,8 @@ impl StateStore {
 }
 
 /// The state as it was committed last.
-fn now(engine: &Engine, rows_bytes_max: usize) -> Result<Now, StateError> {
-    let table = engine.reading()?;
+fn now(runs: &Runs, rows_bytes_max: usize) -> Result<Now, StateError> {
+    let table = runs.reading();
     let rows = Rows::above(&table, rows_bytes_max)?;
     Ok(Now {
         rows,

@@ -140,22 +140,3 @@ fn every_dependency_has_its_reason() {
         ]
     );
 }
-
-/// With its assertions on, redb writes other bytes, and a seed's trace would hang on the profile.
-#[test]
-fn no_profile_builds_redb_with_its_assertions() {
-    let manifest: Table = include_str!("../../../../Cargo.toml").parse().unwrap();
-    let profiles = manifest["profile"].as_table().unwrap();
-    let parent = |name: &&str| profiles.get(*name)?.get("inherits")?.as_str();
-    for name in profiles.keys() {
-        let line: Vec<&str> = std::iter::successors(Some(name.as_str()), parent).collect();
-        let tables = || line.iter().filter_map(|name| profiles.get(*name));
-        let of = |package: &'static str| {
-            tables().filter_map(move |table| table.get("package")?.get(package))
-        };
-        // In the order in which cargo looks.
-        let mut settings = of("redb").chain(of("*")).chain(tables());
-        let said = settings.find_map(|table| table.get("debug-assertions")?.as_bool());
-        assert!(!said.unwrap_or(line.contains(&"dev")), "profile {name}");
-    }
-}

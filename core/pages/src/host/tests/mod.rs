@@ -1,6 +1,5 @@
 //! Groups of replicas on disks that crash and a network in memory, in virtual time.
 
-mod conversion;
 mod damage;
 mod failover;
 mod golden;

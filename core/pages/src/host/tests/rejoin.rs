@@ -248,13 +248,9 @@ async fn a_replica_with_a_damaged_vote_and_one_with_damaged_pages_come_back_by_t
     damage(disk, votes.last().expect("the root's replica has voted"));
     let mut pages = disk.paths("pool/pages/").into_iter();
     let pages = pages
-        .find(|path| path.contains("g1-") && path.ends_with(".state"))
+        .find(|path| path.contains("g1-") && path.ends_with(".state.runs"))
         .expect("the shard's replica has a state");
     disk.rot(&pages, 0, disk.content(&pages).len());
-    for table in 0..2 {
-        let table = format!("{pages}.table{table}");
-        disk.rot(&table, 0, disk.content(&table).len());
-    }
     cluster.nodes[hurt].start().await;
     let retired = cluster.nodes[hurt].host().retired();
     let groups: Vec<GroupId> = retired.iter().map(|(group, _)| *group).collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use hedgerow_disk::journal::{CopyForward, StreamTag};
-use hedgerow_env::HaltReason;
+use hedgerow_env::{HaltReason, Random};
 
 use super::damage::{damage, records};
 use super::world::{Cluster, GROUP, PATIENCE};
@@ -17,7 +17,13 @@ type Model = BTreeMap<String, String>;
 const VALUE_BYTES: usize = 6 << 10;
 
 fn pair(number: u32) -> (String, String) {
-    let value = format!("{number:06}").repeat(VALUE_BYTES / 6);
+    // A sorted file stores only the difference between similar rows.
+    let mut bytes = vec![0; VALUE_BYTES];
+    Random::from_seed(number.into()).fill(&mut bytes);
+    let value = bytes
+        .iter()
+        .map(|byte| char::from(b'a' + byte % 26))
+        .collect();
     (format!("key{number:04}"), value)
 }
 
@@ -90,7 +96,9 @@ async fn a_disk_that_fails_when_there_is_room_again_stops_the_node() {
     let mut model = Model::new();
     write_some(&cluster, &mut model, 0..8).await;
     fill_up(&cluster, 0);
-    write_until_rest(&cluster, &mut model, 0, 1_000).await;
+    let after = write_until_rest(&cluster, &mut model, 0, 1_000).await;
+    // So many that it must make its state durable when it has caught up.
+    write_some(&cluster, &mut model, after..after + 70).await;
     cluster.nodes[0].disk.fail_syncs(Some(".state"));
     cluster.nodes[0].disk.limit(u64::MAX);
     let wait = async {
@@ -202,7 +210,6 @@ async fn copying_that_is_aborted_half_way_keeps_no_segment() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_starts_on_a_full_disk_and_its_replica_comes_back_when_there_is_room() {
-    let mut rested = 0;
     for seed in 90..94 {
         let mut cluster = Cluster::of_three(seed).await;
         let mut model = Model::new();
@@ -213,13 +220,11 @@ async fn a_node_starts_on_a_full_disk_and_its_replica_comes_back_when_there_is_r
         // Not even what it had in reserve is left.
         cluster.nodes[2].disk.limit(0);
         cluster.nodes[2].start().await;
-        // A state that lost what was not synced may open in the room that it has.
-        if rests(&cluster, 2) {
-            rested += 1;
-            let damaged = cluster.nodes[2].host().damaged();
-            assert!(damaged[0].reason.contains("no space"), "{damaged:?}");
-            assert!(!damaged[0].is_lost);
-        }
+        // Its state opens in the room that it has, and finds none for its next commit.
+        let after = write_until_rest(&cluster, &mut model, 2, after).await;
+        let damaged = cluster.nodes[2].host().damaged();
+        assert!(damaged[0].reason.contains("no space"), "{damaged:?}");
+        assert!(!damaged[0].is_lost);
         // Its log stays, and keeps no segment from being freed.
         let passing = cluster.nodes[2].pass_through_journal(4 << 20);
         let passed = tokio::time::timeout(PATIENCE, passing).await;
@@ -236,7 +241,6 @@ async fn a_node_starts_on_a_full_disk_and_its_replica_comes_back_when_there_is_r
         cluster.converge(&model).await;
         assert!(cluster.nodes[2].host().damaged().is_empty());
     }
-    assert!(rested > 0, "no state wanted room when it was opened");
 }
 
 #[tokio::test(start_paused = true)]
@@ -255,7 +259,10 @@ async fn a_damaged_log_on_a_full_disk_is_judged_when_there_is_room() {
         let stream = u64::from(GROUP.0);
         let entries = records(&cluster.nodes[2].disk, stream, Kind::Entry);
         damage(&cluster.nodes[2].disk, &entries[entries.len() - 2]);
+        // Its state does not open at the start, and is tried again only when there is room.
+        cluster.nodes[2].disk.fail_reads(Some(".state"));
         cluster.nodes[2].start().await;
+        cluster.nodes[2].disk.fail_reads(None);
         let damaged = cluster.nodes[2].host().damaged();
         let waits = damaged
             .first()

@@ -26,15 +26,34 @@ async fn write(cluster: &Cluster, model: &mut Model, numbers: Range<u32>) {
     }
 }
 
-/// A group of `count` voters, with its states in sorted files or in redb.
-async fn group(count: u64, is_sorted: bool, seed: u64) -> (Cluster, Model) {
+/// A group of `count` voters.
+async fn group(count: u64, seed: u64) -> (Cluster, Model) {
     let (cluster, mut model) = (Cluster::blank(count, seed).await, Model::new());
-    for node in cluster.nodes.iter().filter(|_| is_sorted) {
-        node.host().allow_sorted_runs();
-    }
     cluster.found().await;
     write(&cluster, &mut model, 0..WRITES).await;
     cluster.converge(&model).await;
+    (cluster, model)
+}
+
+/// A group whose replicas have some rows only on their drives, so that memory cannot repair them.
+async fn group_with_uncached_rows(count: u64, seed: u64) -> (Cluster, Model) {
+    let (mut cluster, mut model) = group(count, seed).await;
+    for letter in ["a", "b", "c", "d"] {
+        let (key, value) = (format!("large-{letter}"), letter.repeat(20 << 10));
+        cluster.write(&key, &value).await;
+        model.insert(key, value);
+    }
+    // So that the restart replays none of those.
+    write(&cluster, &mut model, 0..WRITES).await;
+    cluster.converge(&model).await;
+    cut_power(&mut cluster).await;
+    for node in &mut cluster.nodes {
+        node.timing.state_rows_bytes = 0;
+        node.start().await;
+    }
+    write(&cluster, &mut model, 0..1).await;
+    // Time for merges, which would meet the damage.
+    sleep(Duration::from_secs(12)).await;
     (cluster, model)
 }
 
@@ -86,8 +105,8 @@ async fn check_healed(cluster: &mut Cluster, model: &mut Model) {
 
 #[tokio::test(start_paused = true)]
 async fn all_damaged_states_are_replaced_from_the_one_that_is_intact() {
-    for (count, is_sorted) in [(3, true), (3, false), (2, true), (5, true)] {
-        let (mut cluster, mut model) = group(count, is_sorted, 60 + count).await;
+    for count in [3, 2, 5] {
+        let (mut cluster, mut model) = group(count, 60 + count).await;
         cut_power(&mut cluster).await;
         cluster.nodes[1..].iter().for_each(rot);
         check_healed(&mut cluster, &mut model).await;
@@ -96,7 +115,7 @@ async fn all_damaged_states_are_replaced_from_the_one_that_is_intact() {
 
 #[tokio::test(start_paused = true)]
 async fn two_damaged_replicas_wait_for_the_third_and_keep_their_files() {
-    let (mut cluster, mut model) = group(3, true, 66).await;
+    let (mut cluster, mut model) = group(3, 66).await;
     cut_power(&mut cluster).await;
     for node in &mut cluster.nodes[..2] {
         rot(node);
@@ -116,7 +135,7 @@ async fn two_damaged_replicas_wait_for_the_third_and_keep_their_files() {
 /// The third has missed entries that the others have purged, and so exist nowhere else than in their states.
 #[tokio::test(start_paused = true)]
 async fn an_intact_replica_that_lacks_purged_entries_does_not_become_the_truth() {
-    let (mut cluster, mut model) = group(3, true, 67).await;
+    let (mut cluster, mut model) = group(3, 67).await;
     cluster.nodes[2].power_cut().await;
     write(&cluster, &mut model, WRITES..2 * WRITES).await;
     cut_power(&mut cluster).await;
@@ -135,7 +154,7 @@ async fn an_intact_replica_that_lacks_purged_entries_does_not_become_the_truth()
 /// Without a leader, the intact replica never applies the entries that follow its last sync.
 #[tokio::test(start_paused = true)]
 async fn the_log_of_the_intact_replica_bridges_the_gap_to_the_purge_mark() {
-    let (mut cluster, mut model) = group(3, true, 68).await;
+    let (mut cluster, mut model) = group(3, 68).await;
     for node in &cluster.nodes[..2] {
         let replica = node.host().state.running(GROUP).unwrap();
         let purge = async move {
@@ -155,7 +174,7 @@ async fn the_log_of_the_intact_replica_bridges_the_gap_to_the_purge_mark() {
 
 #[tokio::test(start_paused = true)]
 async fn a_former_leader_with_uncommitted_entries_takes_a_state_that_is_ahead_of_its_log() {
-    let (mut cluster, mut model) = group(3, true, 69).await;
+    let (mut cluster, mut model) = group(3, 69).await;
     let old = cluster.leader().await;
     let others = [(old + 1) % 3, (old + 2) % 3];
     for at in others {
@@ -203,33 +222,28 @@ async fn a_log_that_was_never_purged_needs_no_peer_and_lost_entries_come_back_to
 
 #[tokio::test(start_paused = true)]
 async fn a_repair_survives_a_crash_at_every_step() {
-    for is_sorted in [true, false] {
-        let (mut cluster, mut model) = group(3, is_sorted, 71).await;
-        for step in 0.. {
-            let node = &mut cluster.nodes[0];
-            node.power_cut().await;
-            rot(node);
-            node.start().await;
-            if is_sorted {
-                node.host().allow_sorted_runs();
-            }
-            sleep(Duration::from_millis(300)).await;
-            node.disk.crash_in(step);
-            sleep(Duration::from_secs(2)).await;
-            let has_crashed = node.disk.is_crashed();
-            node.power_cut().await;
-            check_healed(&mut cluster, &mut model).await;
-            if !has_crashed {
-                assert!(step > 5, "the repair took {step} operations");
-                break;
-            }
+    let (mut cluster, mut model) = group(3, 71).await;
+    for step in 0.. {
+        let node = &mut cluster.nodes[0];
+        node.power_cut().await;
+        rot(node);
+        node.start().await;
+        sleep(Duration::from_millis(300)).await;
+        node.disk.crash_in(step);
+        sleep(Duration::from_secs(2)).await;
+        let has_crashed = node.disk.is_crashed();
+        node.power_cut().await;
+        check_healed(&mut cluster, &mut model).await;
+        if !has_crashed {
+            assert!(step > 5, "the repair took {step} operations");
+            break;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_repair_waits_for_space() {
-    let (mut cluster, mut model) = group(3, true, 72).await;
+    let (mut cluster, mut model) = group(3, 72).await;
     cluster.nodes[0].power_cut().await;
     rot(&cluster.nodes[0]);
     cluster.nodes[0].start().await;
@@ -242,7 +256,7 @@ async fn a_repair_waits_for_space() {
 
 #[tokio::test(start_paused = true)]
 async fn among_older_peers_a_replica_retires_only_while_they_are_a_majority() {
-    let (mut cluster, _) = group(3, true, 73).await;
+    let (mut cluster, _) = group(3, 73).await;
     cut_power(&mut cluster).await;
     rot(&cluster.nodes[0]);
     (cluster.nodes[1].version, cluster.nodes[2].version) = (26, 26);
@@ -258,31 +272,26 @@ async fn among_older_peers_a_replica_retires_only_while_they_are_a_majority() {
 /// A sole voter has no peer, so it survives the restart only if the scrub has rewritten everything.
 #[tokio::test(start_paused = true)]
 async fn a_scrub_finds_rot_beneath_the_page_cache_and_rewrites_it() {
-    for is_sorted in [true, false] {
-        let (mut cluster, mut model) = group(1, is_sorted, 74).await;
-        // An open moves the pages of redb from its log to their file.
-        cut_power(&mut cluster).await;
-        check_healed(&mut cluster, &mut model).await;
-        write(&cluster, &mut model, 0..70).await;
-        let node = &cluster.nodes[0];
-        assert_eq!(counts(&node.scrub(1).await), [0, 0, 0]);
-        // Only synced bytes rot, and the tables of a merge are not synced at once.
-        if let Some(runs) = node.host().state.running(GROUP).unwrap().state.store.runs() {
-            runs.file.persist().unwrap();
-        }
-        for (path, length) in state_files(node) {
-            node.disk.rot_beneath_cache(&path, 0, length);
-        }
-        let report = node.scrub(2).await;
-        assert_eq!((counts(&report), report.replicas_checked), ([1, 1, 0], 1));
-        cut_power(&mut cluster).await;
-        check_healed(&mut cluster, &mut model).await;
+    let (mut cluster, mut model) = group(1, 74).await;
+    write(&cluster, &mut model, 0..70).await;
+    let node = &cluster.nodes[0];
+    assert_eq!(counts(&node.scrub(1).await), [0, 0, 0]);
+    // Only synced bytes rot, and the tables of a merge are not synced at once.
+    let replica = node.host().state.running(GROUP).unwrap();
+    replica.state.store.file().persist().unwrap();
+    drop(replica);
+    for (path, length) in state_files(node) {
+        node.disk.rot_beneath_cache(&path, 0, length);
     }
+    let report = node.scrub(2).await;
+    assert_eq!((counts(&report), report.replicas_checked), ([1, 1, 0], 1));
+    cut_power(&mut cluster).await;
+    check_healed(&mut cluster, &mut model).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_small_sorted_state_is_rewritten_from_its_rows_in_memory() {
-    let (mut cluster, mut model) = group(1, true, 75).await;
+    let (mut cluster, mut model) = group(1, 75).await;
     rot(&cluster.nodes[0]);
     assert_eq!(counts(&cluster.nodes[0].scrub(1).await), [1, 1, 0]);
     write(&cluster, &mut model, 0..70).await;
@@ -293,7 +302,7 @@ async fn a_small_sorted_state_is_rewritten_from_its_rows_in_memory() {
 
 #[tokio::test(start_paused = true)]
 async fn a_scrub_of_two_running_replicas_ends_when_both_are_repaired() {
-    let (mut cluster, mut model) = group(3, false, 76).await;
+    let (mut cluster, mut model) = group_with_uncached_rows(3, 76).await;
     cluster.nodes[..2].iter().for_each(rot);
     let (first, second) = tokio::join!(cluster.nodes[0].scrub(1), cluster.nodes[1].scrub(1));
     assert_eq!([counts(&first), counts(&second)], [[1, 1, 0]; 2]);
@@ -305,22 +314,18 @@ async fn a_scrub_of_two_running_replicas_ends_when_both_are_repaired() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sole_voter_that_cannot_repair_its_state_serves_on_and_says_so() {
-    let (mut cluster, mut model) = group(1, false, 77).await;
-    cut_power(&mut cluster).await;
-    check_healed(&mut cluster, &mut model).await;
+    let (cluster, mut model) = group_with_uncached_rows(1, 77).await;
     let node = &cluster.nodes[0];
     let (pages, length) = state_files(node).remove(0);
     node.disk.rot(&pages, 0, length);
     assert_eq!(counts(&node.scrub(1).await), [1, 0, 1]);
-    assert_eq!(
-        (health(node), node.contents().await),
-        (ReplicaHealth::Corrupt, model)
-    );
+    write(&cluster, &mut model, 0..1).await;
+    assert_eq!(health(node), ReplicaHealth::Corrupt);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_scrub_moves_votes_and_purges_entries_out_of_damaged_frames() {
-    let (mut cluster, mut model) = group(3, true, 78).await;
+    let (mut cluster, mut model) = group(3, 78).await;
     for node in &cluster.nodes[..2] {
         let vote = records(&node.disk, GROUP.0.into(), Kind::Vote).pop();
         damage_beneath_cache(&node.disk, &vote.unwrap());
@@ -349,9 +354,7 @@ async fn a_scrub_moves_votes_and_purges_entries_out_of_damaged_frames() {
 
 #[tokio::test(start_paused = true)]
 async fn a_scrub_stops_no_replica_whose_state_nobody_can_replace() {
-    let (mut cluster, mut model) = group(3, false, 79).await;
-    cut_power(&mut cluster).await;
-    check_healed(&mut cluster, &mut model).await;
+    let (mut cluster, mut model) = group_with_uncached_rows(3, 79).await;
     cluster.nodes[1].power_cut().await;
     cluster.nodes[2].power_cut().await;
     let node = &cluster.nodes[0];
@@ -366,10 +369,26 @@ async fn a_scrub_stops_no_replica_whose_state_nobody_can_replace() {
     check_healed(&mut cluster, &mut model).await;
 }
 
+/// The import leaves such files in place.
+#[tokio::test(start_paused = true)]
+async fn a_damaged_state_of_an_older_release_is_replaced() {
+    let (mut cluster, mut model) = group(3, 81).await;
+    cut_power(&mut cluster).await;
+    let disk = cluster.nodes[0].disk.clone();
+    let (runs, _) = state_files(&cluster.nodes[0]).remove(0);
+    let old = runs.trim_end_matches(".runs");
+    disk.rename(&runs, old).await.unwrap();
+    cluster.nodes[0].start().await;
+    let reason = cluster.nodes[0].host().damaged().remove(0).reason;
+    assert!(reason.contains("could not be imported"), "{reason}");
+    check_healed(&mut cluster, &mut model).await;
+    assert_eq!(disk.paths(old), [runs.as_str()]);
+}
+
 /// As after a crash between the removal of a damaged state and its replacement.
 #[tokio::test(start_paused = true)]
 async fn a_replica_without_a_state_and_with_a_lost_entry_keeps_its_number() {
-    let (mut cluster, mut model) = group(3, true, 80).await;
+    let (mut cluster, mut model) = group(3, 80).await;
     cut_power(&mut cluster).await;
     let node = &cluster.nodes[0];
     for (path, _) in state_files(node) {

@@ -5,11 +5,10 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use hedgerow_disk::testing::World;
-use hedgerow_disk::{Store, StoreConfig, VerifiedConfig, VerifiedFile};
+use hedgerow_disk::{Store, StoreConfig};
 use hedgerow_env::{Env, HaltReason, MemoryShare, Random, ReplicaNumber, Tuning};
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
-use redb::StorageBackend as _;
 
 use super::world::{Cluster, GROUP, Registers};
 use crate::log::core::LogCore;
@@ -18,7 +17,6 @@ use crate::log::storage::{Log, LogHandle};
 use crate::raft::state_files::open_runs;
 use crate::raft_types::{Batch, Entry, LogId, SnapshotMeta};
 use crate::state::{MemoryState, Pair};
-use crate::store::btree::backend::Backend;
 use crate::store::memory::Memory;
 use crate::store::runs::sorted_config;
 use crate::store::staging::{Staging, StagingError};
@@ -52,31 +50,17 @@ fn model(last: u64) -> Vec<Pair> {
 /// States with every row in memory, with none but those that changed, and with all until they are too many.
 const ROWS_BYTES: [usize; 3] = [1 << 20, 0, 60];
 
-/// Opens the state in either format. A new one is in sorted runs if `in_runs`.
-pub(super) async fn open_as(
-    env: &Env,
-    in_runs: bool,
-    rows_bytes_max: usize,
-) -> Result<StateStore, String> {
-    let runs = open_runs(env, "pages/state", sorted_config(CACHE), in_runs).await;
-    match runs.map_err(|error| error.to_string())? {
-        Some(file) => StateStore::open_runs(env, file, rows_bytes_max).map_err(|it| it.to_string()),
-        None => open_with(env, rows_bytes_max).await,
-    }
-}
-
 async fn open(env: &Env) -> Result<StateStore, String> {
     open_with(env, ROWS_BYTES[0]).await
 }
 
 async fn open_with(env: &Env, rows_bytes_max: usize) -> Result<StateStore, String> {
-    let file = VerifiedFile::open(env, "pages/state", VerifiedConfig::small())
-        .await
-        .map_err(|error| error.to_string())?;
-    StateStore::open(env, file, CACHE, rows_bytes_max).map_err(|error| error.to_string())
+    let file = open_runs(env, "pages/state", sorted_config(CACHE)).await;
+    let file = file.map_err(|error| error.to_string())?;
+    StateStore::open(env, file, rows_bytes_max).map_err(|error| error.to_string())
 }
 
-pub(super) fn contents(store: &StateStore) -> (u64, Vec<Pair>) {
+fn contents(store: &StateStore) -> (u64, Vec<Pair>) {
     let view = store.view().unwrap();
     let pairs = view.reading.scan(&[0], &[0xff], usize::MAX).unwrap();
     (view.applied.index(), pairs)
@@ -85,61 +69,22 @@ pub(super) fn contents(store: &StateStore) -> (u64, Vec<Pair>) {
 #[test]
 fn a_crash_at_any_call_leaves_the_state_of_one_index_not_below_the_durable_one() {
     for rows_bytes_max in ROWS_BYTES {
-        crash_at_any_call(false, rows_bytes_max);
-        crash_at_any_call(true, rows_bytes_max);
+        crash_at_any_call(rows_bytes_max);
     }
 }
 
-/// Gives each of some keys a value of `bytes`; 0 deletes them.
-fn set_all(store: &StateStore, keys: impl Iterator<Item = u64>, bytes: usize) {
-    let entry = |(index, key)| Entry {
-        log_id: log_id(index),
-        payload: EntryPayload::Normal(Batch(format!("{key:05}={}", "v".repeat(bytes)).into())),
-    };
-    let entries = Vec::from_iter((store.applied_index() + 1..).zip(keys).map(entry));
-    store.apply(&entries, &Registers).unwrap();
-    store.make_durable().unwrap();
-}
-
-#[test]
-fn compaction_shrinks_the_file_and_a_crash_in_it_loses_no_row() {
-    for crash_at in [u64::MAX, 1, 5, 20, 40, 60, 90, 130] {
-        let world = World::new(crash_at);
-        let (env, disk) = (world.env(), world.disk().clone());
-        world.run_or_crash(async move {
-            let store = open_with(&env, 0).await.unwrap();
-            set_all(&store, 0..4000, 1000);
-            set_all(&store, (0..4000).filter(|key| key % 20 != 0), 0);
-            let (view, before) = (store.view().unwrap(), store.size().1);
-            assert_eq!(store.compact(), Ok(false));
-            drop(view);
-            if crash_at < u64::MAX {
-                disk.crash_in(crash_at);
-                return drop(store.compact());
-            }
-            assert_eq!(store.compact(), Ok(true));
-            assert!(store.size().1 < before / 3, "{before}: {:?}", store.size());
-            assert_eq!(contents(&store).1.len(), 200);
-        });
-        world.power_cut();
-        let env = world.env();
-        let (index, rows) = world.run(async move { contents(&open(&env).await.unwrap()) });
-        assert_eq!((index, rows.len()), (7800, 200), "crash at {crash_at}");
-    }
-}
-
-fn crash_at_any_call(in_runs: bool, rows_bytes_max: usize) {
+fn crash_at_any_call(rows_bytes_max: usize) {
     let mut crash_at = 0;
     loop {
         let world = World::new(crash_at);
         let env = world.env();
         // A replica is registered only once its state was made.
-        world.run(async move { drop(open_as(&env, in_runs, rows_bytes_max).await.unwrap()) });
+        world.run(async move { drop(open_with(&env, rows_bytes_max).await.unwrap()) });
         world.disk().crash_in(crash_at);
         let reported = Arc::new(Mutex::new(0_u64));
         let (env, durable) = (world.env(), Arc::clone(&reported));
         let finished = world.run_or_crash(async move {
-            let Ok(store) = open_as(&env, in_runs, rows_bytes_max).await else {
+            let Ok(store) = open_with(&env, rows_bytes_max).await else {
                 return;
             };
             for index in 1..=60 {
@@ -162,7 +107,7 @@ fn crash_at_any_call(in_runs: bool, rows_bytes_max: usize) {
         world.power_cut();
         let env = world.env();
         let (applied, pairs) = world.run(async move {
-            let store = open_as(&env, in_runs, rows_bytes_max)
+            let store = open_with(&env, rows_bytes_max)
                 .await
                 .expect("it opens after any crash");
             assert_eq!(
@@ -183,50 +128,6 @@ fn crash_at_any_call(in_runs: bool, rows_bytes_max: usize) {
             return;
         }
         crash_at += 1;
-    }
-}
-
-/// Sets 10,000 rows to the entry's index.
-struct Wide;
-
-impl Machine for Wide {
-    fn apply(&self, state: &mut dyn Update, index: u64, _: &[u8]) -> Result<Bytes, StateError> {
-        for row in 0..10_000_u16 {
-            state.put(&row.to_be_bytes(), &index.to_be_bytes())?;
-        }
-        Ok(Bytes::new())
-    }
-
-    fn check_level(&self, _state: &dyn View) -> Result<(), StateError> {
-        Ok(())
-    }
-
-    fn level(&self, _state: &dyn View) -> Result<u16, StateError> {
-        Ok(hedgerow_protocol::LEVEL_GRAINS)
-    }
-}
-
-#[test]
-fn a_crash_between_the_steps_of_a_large_commit_loses_no_row() {
-    for crash_at in (0..).step_by(23) {
-        let world = World::new(crash_at);
-        let env = world.env();
-        world.run(async move { drop(open(&env).await.unwrap()) });
-        world.disk().crash_in(crash_at);
-        let env = world.env();
-        world.run_or_crash(async move {
-            let store = open_with(&env, 0).await.ok()?.of(Arc::new(Wide));
-            store.apply(&[entry(1)], &Wide).ok()?;
-            store.make_durable().ok()
-        });
-        let crashed = world.disk().is_crashed();
-        world.power_cut();
-        let env = world.env();
-        let (applied, pairs) = world.run(async move { contents(&open(&env).await.unwrap()) });
-        assert_eq!(pairs.len() as u64, 10_000 * applied, "crash at {crash_at}");
-        if !crashed {
-            return assert_eq!(applied, 1);
-        }
     }
 }
 
@@ -312,7 +213,7 @@ fn rows_in_memory_and_rows_of_the_table_are_seen_as_one_state() {
         let env = world.env();
         world.run(async move {
             let mut random = Random::from_seed(seed);
-            let mut store = open_as(&env, seed % 2 == 0, rows_bytes_max).await.unwrap();
+            let mut store = open_with(&env, rows_bytes_max).await.unwrap();
             let mut model = MemoryState::default();
             for index in 1..=40 {
                 let letters = |_| b"abcdefghABCDEFGH"[random.index(16)];
@@ -332,7 +233,7 @@ fn rows_in_memory_and_rows_of_the_table_are_seen_as_one_state() {
                     2 => {
                         store.make_durable().unwrap();
                         drop(store);
-                        store = open_as(&env, seed % 2 == 0, rows_bytes_max).await.unwrap();
+                        store = open_with(&env, rows_bytes_max).await.unwrap();
                     }
                     _ => {}
                 }
@@ -395,10 +296,8 @@ fn the_rows_of_all_states_of_a_node_stay_within_its_memory() {
         let (memory, mut stores) = (Memory::new(&tuning), Vec::new());
         for number in 0..3 {
             let path = format!("pages/state{number}");
-            let file = VerifiedFile::open(&env, &path, VerifiedConfig::small())
-                .await
-                .unwrap();
-            let store = StateStore::open(&env, file, CACHE, 1 << 20).unwrap();
+            let file = open_runs(&env, &path, sorted_config(CACHE)).await;
+            let store = StateStore::open(&env, file.unwrap(), 1 << 20).unwrap();
             let store = Arc::new(store.within(memory.grant()).unwrap());
             store.grant().unwrap().register(&store);
             stores.push(store);
@@ -481,15 +380,10 @@ fn key(number: u64) -> Vec<u8> {
 
 #[test]
 fn a_snapshot_is_resumed_sealed_and_replaces_the_state_at_once() {
-    receive_snapshot(false);
-    receive_snapshot(true);
-}
-
-fn receive_snapshot(in_runs: bool) {
     let world = World::new(1);
     let env = world.env();
     world.run(async move {
-        let store = open_as(&env, in_runs, ROWS_BYTES[0]).await.unwrap();
+        let store = open_with(&env, ROWS_BYTES[0]).await.unwrap();
         store.apply(&[entry(1), entry(2)], &Registers).unwrap();
         let staging = Arc::new(Staging::default());
         let snapshot = log_id(50);
@@ -601,29 +495,26 @@ fn a_crash_during_a_transfer_leaves_the_old_state_or_the_new_one() {
     }
 }
 
-/// No sync follows that could fail, too: redb takes no call after one that failed.
 #[tokio::test(start_paused = true)]
 async fn a_change_of_a_state_that_the_device_fails_halts_the_node() {
-    for grows in [false, true] {
+    for syncs in [false, true] {
         let cluster = Cluster::blank(1, 1).await;
         let node = &cluster.nodes[0];
-        let config = VerifiedConfig::small();
-        // So much goes to the device without a sync.
-        let data = vec![7; config.dirty_bytes];
-        let length = u64::try_from(data.len()).unwrap();
-        let file = VerifiedFile::open(node.env(), "pages/state", config).await;
-        let backend = Backend::new(node.env().clone(), file.unwrap(), Arc::default());
-        backend.set_len(length).unwrap();
-        node.disk.crash_in(0);
-        let changed = match grows {
-            true => backend.set_len(length * 16),
-            false => backend.write(0, &data),
+        let store = open(node.env()).await.unwrap();
+        store.apply(&[entry(1)], &Registers).unwrap();
+        let is_failed = if syncs {
+            node.disk.fail_syncs(Some("pages/state"));
+            store.make_durable().is_err()
+        } else {
+            node.disk.crash_in(0);
+            // A view commits without a sync.
+            store.view().is_err()
         };
-        assert!(changed.is_err());
+        assert!(is_failed);
         let halted = node.halted();
         assert!(
             matches!(halted, Some(HaltReason::DiskFailed(_))),
-            "{grows}: {halted:?}"
+            "{syncs}: {halted:?}"
         );
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hedgerow_disk::journal::{AppendError, Record, StreamTag};
 use hedgerow_disk::testing::FaultDisk;
-use hedgerow_disk::{Store, StoreConfig, VerifiedConfig};
+use hedgerow_disk::{Store, StoreConfig};
 use hedgerow_env::{
     AbortHandle, BoxFuture, ClusterId, Env, EnvParts, GroupId, HaltReason, NodeId, Random,
     ReplicaNumber, Seeds, TaskHandle, Tasks,
@@ -138,7 +138,8 @@ pub(crate) struct Node {
     number: u64,
     network: MemoryNetwork,
     pub(crate) disk: FaultDisk,
-    timing: RaftTiming,
+    /// From its next start on.
+    pub(crate) timing: RaftTiming,
     /// Its build's machine of [`GROUP`], from its next start on.
     pub(crate) machine: Arc<dyn Machine>,
     seed: u64,
@@ -234,7 +235,7 @@ impl Node {
             damaged: recovery.damaged,
             directory: "pool/pages".to_owned(),
             timing: self.timing.clone(),
-            verified: VerifiedConfig::small(),
+            reserve_bytes: 768 << 10,
             machines: Arc::new(machines),
             addresses: Arc::new(address),
         })

@@ -1,4 +1,4 @@
-//! [`Reserve`]: room taken in advance, given up when a verified file finds none.
+//! [`Reserve`]: room taken in advance, given up when a sorted file finds none.
 //!
 //! Invariants: what it holds is allocated; releasing it needs no room and no new descriptor;
 //! who finds it released may
