@@ -1,4 +1,4 @@
-//! What the scrubs of sorted files and of verified files share.
+//! What a scrub of a file finds, and how it reads past the page cache.
 
 use hedgerow_env::{BlockingFile, DiskError};
 

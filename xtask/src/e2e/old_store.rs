@@ -15,6 +15,7 @@ use crate::upgrade::metadata_backup;
 use crate::upgrade::model::Model;
 use crate::upgrade::release::{RELEASES, Release};
 use crate::upgrade::script::Action;
+use crate::upgrade::unmigrated;
 
 /// The feature level that brought the settings.
 const LEVEL_SETTINGS: u64 = 3;
@@ -32,6 +33,13 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
             })?;
         }
     }
+    step("recover a store that was not migrated", || {
+        let folder = folder.join("unmigrated");
+        std::fs::create_dir(&folder)?;
+        let oldest = RELEASES.iter().min_by_key(|release| release.level);
+        let (model, _) = fixture::unpack(oldest.context("no release")?, &folder)?;
+        unmigrated::recover(&folder, &model)
+    })?;
     Ok(summaries.join("; "))
 }
 

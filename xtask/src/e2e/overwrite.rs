@@ -16,7 +16,7 @@ use crate::usage::loopback_bytes;
 
 /// Most of it goes to the journal and the reserve.
 const CAPACITY: &str = "1480MiB";
-/// What a busy shard's page log, and the reserve for its growth, take of a new pool's room.
+/// What a busy shard's state, and the reserve for its growth, take of a new pool's room.
 const METADATA_BYTES: u64 = 48 << 20;
 const PASS_TIMEOUT: Duration = Duration::from_secs(300);
 /// Far more traffic than an idle cluster has, and a small part of a pass.

@@ -18,6 +18,7 @@ mod rolling;
 pub(crate) mod script;
 mod shares;
 mod states;
+pub(crate) mod unmigrated;
 mod xattrs;
 
 use std::path::PathBuf;

@@ -22,7 +22,7 @@ const OBJECT_BYTES: usize = 64 << 10;
 /// Objects are uploaded in batches, each below a prefix of its own.
 const BATCH_OBJECTS: u64 = 256;
 const BATCH_BYTES: u64 = BATCH_OBJECTS * OBJECT_BYTES as u64;
-/// What a busy shard's page log, and the reserve for its growth, take of a new pool's room.
+/// What a busy shard's state, and the reserve for its growth, take of a new pool's room.
 const METADATA_BYTES: u64 = 48 << 20;
 /// Only bounds a hang.
 const PASS_TIMEOUT: Duration = Duration::from_secs(900);
