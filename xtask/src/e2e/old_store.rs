@@ -13,12 +13,9 @@ use crate::upgrade::fixture::{self, Identities};
 use crate::upgrade::identity;
 use crate::upgrade::metadata_backup;
 use crate::upgrade::model::Model;
-use crate::upgrade::release::{RELEASES, Release};
+use crate::upgrade::release::{OLDEST_SERVING_LEVEL, RELEASES, Release};
 use crate::upgrade::script::Action;
 use crate::upgrade::unmigrated;
-
-/// The feature level that brought the settings.
-const LEVEL_SETTINGS: u64 = 3;
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let mut summaries = Vec::new();
@@ -56,19 +53,12 @@ fn take_over(release: &'static Release, folder: &Path) -> anyhow::Result<String>
         verify(&cluster, &model, &identities)
     })?;
     let levels = cluster.cli().levels()?;
-    ensure!(levels.cluster == release.level, "it opened at {levels:?}");
-    let level = if release.level == levels.newest {
-        release.level
-    } else {
-        step("finalise", || cluster.cli().finalise())?
-    };
+    ensure!(
+        levels.cluster == OLDEST_SERVING_LEVEL,
+        "it serves at {levels:?}"
+    );
+    let level = step("finalise", || cluster.cli().finalise())?;
     step("continue its script", || {
-        // `dev` could not store that when it started on a cluster without settings.
-        if release.level < LEVEL_SETTINGS {
-            cluster
-                .cli()
-                .ask(&["cluster", "set", "new-disks", "open"])?;
-        }
         for action in release.script.continued {
             let performed = cluster.perform(*action, &mut model);
             performed.with_context(|| format!("{action:?}"))?;
