@@ -3,8 +3,8 @@
 //! Invariant: no match on commands has a wildcard, so a new command does not compile until it names
 //! its level (docs/format/levels.md).
 
+use crate::{DamageQuery, PolicyChange, SnapshotCommand, TenancyCommand};
 use crate::{GroupBody, RootCommand, RootQuery, RootRequest, ShardCommand, ShardRequest};
-use crate::{PolicyChange, SnapshotCommand, TenancyCommand};
 
 /// The lowest feature level at which a cluster serves: that of release 1.0.0. The nodes of a
 /// cluster below it raise the level by themselves.
@@ -277,12 +277,12 @@ impl GroupBody {
     pub fn since_version(&self) -> u16 {
         match self {
             Self::Root(RootRequest::Query(RootQuery::Trash(_)))
-            | Self::Shard(
-                ShardRequest::StoreCopies(..)
-                | ShardRequest::Damage(
-                    crate::DamageQuery::Zeroed(_) | crate::DamageQuery::Readers(_),
-                ),
-            ) => 28,
+            | Self::Shard(ShardRequest::StoreCopies(..)) => 28,
+            Self::Shard(ShardRequest::Damage(query))
+                if matches!(**query, DamageQuery::Zeroed(_) | DamageQuery::Readers(_)) =>
+            {
+                28
+            }
             _ => protocol_version_of(self.level()),
         }
     }
