@@ -438,7 +438,6 @@ impl Job<'_> {
 
     /// Deletes the checkpoint of a snapshot with unreadable ranges: the disk may have been healed since.
     async fn give_up_if_damaged(&mut self, snapshot: &Snapshot) -> Result<bool> {
-        // An older cluster refuses the question, and has no such ranges.
         let ranges = self.client.damaged_ranges(&snapshot.label()).await;
         let telling = (ranges.unwrap_or_default().into_iter()).min_by_key(|it| !it.is_lost);
         let Some(range) = telling.filter(|_| !self.skips_lost) else {

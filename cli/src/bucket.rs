@@ -420,7 +420,7 @@ async fn settings(session: &Session, name: &str) -> Result<BucketSettings, Admin
         .await
 }
 
-/// `None` from an older node, and while the bucket's holder does not answer.
+/// `None` while the bucket's holder does not answer.
 async fn settings_if_known(
     session: &Session,
     details: &mut BucketDetails,

@@ -476,7 +476,7 @@ fn print_notices(session: &Session, created: &DiskDetails) {
 async fn show_with_copies(session: &Session, name: &str) -> anyhow::Result<()> {
     let (locating, saving) = (session.client.locate_disk(name), savings(session, name));
     let (details, copies, savings) = join3(show(session, name), locating, saving).await;
-    // A node of an older release cannot locate them, and the rest is still worth showing.
+    // If the copies cannot be located, the rest is still worth showing.
     let (mut details, copies) = (details?, copies.ok());
     let space = space(session, &mut details).await;
     let backup = crate::backup::schedules::of_disk(session, name).await;
@@ -498,7 +498,7 @@ async fn show_with_copies(session: &Session, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `None` if the node is of an older release, or some shard does not answer in time.
+/// `None` if some shard does not answer in time.
 pub(crate) async fn savings(session: &Session, name: &str) -> Option<Savings> {
     let measuring = session.client.disk_savings(name);
     let measured = session.env.timeout(SAVINGS_WAIT, measuring).await;

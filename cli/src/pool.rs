@@ -146,7 +146,7 @@ async fn list(session: &Session, node: Option<&str>) -> anyhow::Result<()> {
         Some(node) => session.wait(what, client.pools_of(node)).await?,
         None => session.wait(what, client.status()).await?.pools,
     };
-    // A cluster of an older release lists its pools all the same.
+    // The pools are listed even if the drives cannot be.
     let mut inventory = session.wait(what, client.drives(node)).await;
     if let Ok(all) = &mut inventory {
         all.drives.retain(|drive| drive.state != DriveState::Other);

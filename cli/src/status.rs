@@ -566,6 +566,15 @@ mod tests {
             feature_level: hedgerow_protocol::FEATURE_LEVEL,
             extensions: Default::default(),
         };
+        let report = hedgerow_protocol::HealthReport {
+            cluster: report,
+            state: Default::default(),
+            root_members: Vec::new(),
+            disks: Vec::new(),
+            replication: Default::default(),
+            unreported: Vec::new(),
+            extensions: Default::default(),
+        };
         let text = text(&report.into());
         for line in [
             "used              unknown",

@@ -48,7 +48,7 @@ pub enum Kind {
     /// Answers a ping.
     Pong = 9,
     /// A request whose payload the service checks against digests in the head. The frame's checksum
-    /// covers the head alone. Since protocol version 15.
+    /// covers the head alone.
     BlobRequest = 10,
 }
 

@@ -82,9 +82,9 @@ pub enum Verdict {
     Busy = 5,
     /// The other's message does not decode.
     Malformed = 6,
-    /// The other lacks TLS, or a certificate for what it claims. Since protocol version 6.
+    /// The other lacks TLS, or a certificate for what it claims.
     Unauthenticated = 7,
-    /// The other's certificate is that of a removed node. Since protocol version 6.
+    /// The other's certificate is that of a removed node.
     Removed = 8,
 }
 

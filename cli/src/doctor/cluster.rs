@@ -53,11 +53,6 @@ pub(super) fn reachability(survey: &Survey) -> Vec<Finding> {
         let who = peer.map_or(address.clone(), |it| format!("{} at {address}", it.name));
         let message = format!("{who} does not answer: {error}");
         findings.push(match (error.code, peer) {
-            (ErrorCode::NeedsUpgrade, _) => warning(
-                CHECK,
-                format!("{who} is too old to check itself"),
-                "upgrade it",
-            ),
             (ErrorCode::Unauthenticated | ErrorCode::Forbidden, _) => broken(
                 CHECK,
                 message,

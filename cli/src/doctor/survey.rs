@@ -66,7 +66,7 @@ impl Survey {
             survey.check_this_server(session).await;
             step.set("asking the cluster");
             survey.ask_cluster(session).await;
-            // A node of an earlier release names no others.
+            // The status may list nodes that no answer has named.
             let nodes = survey.status.iter().flat_map(|status| &status.nodes);
             let nodes = nodes.filter(|node| node.replaced_by.is_none() && !survey.has(&node.name));
             let addresses = nodes.map(|node| node.address.clone()).collect();

@@ -74,10 +74,7 @@ impl Sources {
     /// Asks the cluster at `addresses`, whose own nodes need not have a key service.
     pub(super) async fn find(env: &Env, addresses: &[String]) -> anyhow::Result<Self> {
         let client = AdminClient::new(env.clone(), addresses.to_vec())?;
-        let holders = match client.key_holders().await {
-            Err(error) if error.code == ErrorCode::NeedsUpgrade => return Ok(Self::default()),
-            holders => holders?,
-        };
+        let holders = client.key_holders().await?;
         let mut nodes = client.status().await?.nodes;
         nodes.retain(|node| node.state != NodeState::Down);
         let address = |name: &String| {

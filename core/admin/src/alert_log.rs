@@ -186,7 +186,7 @@ impl AdminClient {
     /// The firing and the ended alerts, the latest start first.
     ///
     /// # Errors
-    /// `NeedsUpgrade` from an older node, or no answer.
+    /// No answer.
     pub async fn alert_history(&self) -> Result<Vec<LoggedAlert>, AdminError> {
         let log = self.call_alert_log(AlertLogRequest::Read { with_ended: true });
         Ok(log.await?.alerts.into_iter().map(Into::into).collect())
@@ -195,7 +195,7 @@ impl AdminClient {
     /// The silences that have not expired, by pattern.
     ///
     /// # Errors
-    /// `NeedsUpgrade` from an older node, or no answer.
+    /// No answer.
     pub async fn silences(&self) -> Result<Vec<Silence>, AdminError> {
         let silences = self.read_alert_log().await?.silences;
         Ok(silences.into_iter().map(Into::into).collect())
@@ -236,7 +236,7 @@ impl AdminClient {
     /// The silences and the firing alerts, as they are stored.
     ///
     /// # Errors
-    /// `NeedsUpgrade` from an older node, or no answer.
+    /// No answer.
     pub async fn read_alert_log(&self) -> Result<AlertLogReply, AdminError> {
         (self.call_alert_log(AlertLogRequest::Read { with_ended: false })).await
     }

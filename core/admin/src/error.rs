@@ -27,7 +27,7 @@ pub enum ErrorCode {
     Protected,
     /// The request needs a newer node, or a higher feature level.
     NeedsUpgrade,
-    /// Refused for a reason without a code: nodes before protocol version 4 send none.
+    /// Refused for a reason without a code.
     Refused,
     /// No node answered, and none was sent a request that could change something.
     Unreachable,

@@ -36,19 +36,15 @@ pub enum Health {
 
 type Finding = (Health, String);
 
-/// The verdict on `status` and the findings, worst first. A node before protocol version 5 sends no
-/// `healing`.
-pub(crate) fn assess(
-    report: &ClusterReport,
-    healing: Option<&HealthReport>,
-    status: &ClusterStatus,
-) -> (Health, Vec<String>) {
+/// The verdict on `status` and the findings, worst first.
+pub(crate) fn assess(healing: &HealthReport, status: &ClusterStatus) -> (Health, Vec<String>) {
+    let report = &healing.cluster;
     let pools = &status.pools[..];
     let mut findings = metadata(report);
     findings.extend(nodes(report, &status.nodes));
-    findings.extend(healing.and_then(replicas));
-    findings.extend(healing.and_then(unready));
-    findings.extend(healing.into_iter().flat_map(crate::sources::findings));
+    findings.extend(replicas(healing));
+    findings.extend(unready(healing));
+    findings.extend(crate::sources::findings(healing));
     match &status.disk_health {
         Some(all) => findings.extend(disks(all)),
         None => findings.extend(quorums(report, &status.nodes)),
@@ -63,15 +59,15 @@ pub(crate) fn assess(
     findings.extend(suspects(status));
     findings.extend(protection(status));
     findings.extend(crate::issued::alert(status).map(|alert| (Health::Ok, alert.message)));
-    findings.extend(healing.into_iter().flat_map(unfinished));
+    findings.extend(unfinished(healing));
     findings.extend(crate::erasure::alerts(status).map(|alert| (Health::Ok, alert.message)));
-    findings.extend(healing.and_then(unreported_shards));
+    findings.extend(unreported_shards(healing));
     findings.extend(plaintext(&status.nodes));
     findings.extend(status.nodes.iter().filter_map(gateway_files));
     findings.extend(lacking_gateways(&status.nodes));
     findings.extend(status.nodes.iter().filter_map(client_cache));
     findings.extend(crate::upgrade::unfinished(status).map(|alert| (Health::Ok, alert.message)));
-    findings.extend(healing.and_then(needed_nodes));
+    findings.extend(needed_nodes(healing));
     findings.sort_by_key(|(health, _)| std::cmp::Reverse(*health));
     let health = findings.first().map_or(Health::Ok, |(health, _)| *health);
     (health, findings.into_iter().map(|(_, text)| text).collect())
@@ -291,10 +287,8 @@ fn unreported_shards(report: &HealthReport) -> Option<Finding> {
     let silent = &report.cluster.status.view.silent_groups;
     let shards = report.unreported.iter().map(|shard| shard.0);
     let shards: Vec<u32> = shards.filter(|shard| !silent.contains(shard)).collect();
-    let text = format!(
-        "the health of disks is unknown: shards {shards:?} did not report it (busy, or led by an \
-         older version)"
-    );
+    let text =
+        format!("the health of disks is unknown: shards {shards:?} did not report it (busy)");
     (!shards.is_empty()).then_some((Health::Degraded, text))
 }
 
@@ -462,7 +456,7 @@ fn unreported(pools: &[Pool]) -> Option<Finding> {
     let mut nodes: Vec<&str> = unknown.map(|pool| pool.node.as_str()).collect();
     nodes.dedup();
     let text = format!(
-        "used and available space do not include {} (no answer, or an older version)",
+        "used and available space do not include {} (no answer)",
         nodes.join(", ")
     );
     (!nodes.is_empty()).then_some((Health::Ok, text))

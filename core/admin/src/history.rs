@@ -108,7 +108,7 @@ impl AdminClient {
     /// The history of the cluster, or of one disk. A tenant gets that of its own disks.
     ///
     /// # Errors
-    /// `NotFound`, `NeedsUpgrade` from an older node, or no answer.
+    /// `NotFound`, or no answer.
     pub async fn history(
         &self,
         period: Period,
@@ -138,7 +138,7 @@ impl AdminClient {
     /// What the first node that answers knows of itself. It needs no quorum.
     ///
     /// # Errors
-    /// `Forbidden` for files without the role admin, `NeedsUpgrade` from an older node, or no answer.
+    /// `Forbidden` for files without the role admin, or no answer.
     pub async fn inspect(&self, with_files: bool) -> Result<Inspection, AdminError> {
         match self
             .monitoring(MonitoringRequest::Inspect { with_files })

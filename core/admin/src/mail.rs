@@ -184,7 +184,7 @@ impl AdminClient {
     /// Where alerts are mailed.
     ///
     /// # Errors
-    /// `NeedsUpgrade` from an older node, or no answer.
+    /// No answer.
     pub async fn mail(&self) -> Result<Mail, AdminError> {
         Ok(self
             .mail_record()

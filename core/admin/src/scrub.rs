@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How often a start is sent while some node that is up has not answered it.
 const START_ATTEMPTS: usize = 3;
-const TOO_OLD: &str = "the node's version is too old for this";
+const UNREPORTED: &str = "the node has not reported on its metadata";
 
 /// How far the scrub of a pool is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
@@ -246,13 +246,13 @@ fn reported_pools(node: &NodeScrub) -> Result<&[PoolScrub], &'static str> {
         ScrubAnswer::Pools(pools) => Ok(pools),
         ScrubAnswer::Down => Err("the node is down"),
         ScrubAnswer::Silent => Err("the node does not answer"),
-        ScrubAnswer::TooOld => Err(TOO_OLD),
+        ScrubAnswer::Removed3(removed) => match *removed {},
     }
 }
 
 fn metadata_of(node: &NodeScrub, forgotten: &str) -> ScrubbedMetadata {
     let found = reported_pools(node)
-        .and_then(|pools| pools.iter().find_map(PoolScrub::metadata).ok_or(TOO_OLD));
+        .and_then(|pools| pools.iter().find_map(PoolScrub::metadata).ok_or(UNREPORTED));
     let (state, reason, found) = match found {
         Err(reason) => (
             ScrubState::NotChecked,
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_an_earlier_release_has_not_checked_its_metadata() {
+    fn metadata_that_a_node_does_not_report_is_not_checked() {
         let node = NodeScrub {
             node: NodeId(1),
             name: "a".into(),
@@ -443,7 +443,7 @@ mod tests {
         };
         let scrub = Scrub::of([&node].into_iter(), "");
         assert_eq!((scrub.not_checked, scrub.metadata_not_checked), (0, 1));
-        assert_eq!(scrub.metadata[0].reason.as_deref(), Some(TOO_OLD));
+        assert_eq!(scrub.metadata[0].reason.as_deref(), Some(UNREPORTED));
     }
 
     #[test]

@@ -104,7 +104,7 @@ impl AdminClient {
     /// The settings of the cluster.
     ///
     /// # Errors
-    /// [`ErrorCode::NeedsUpgrade`] when only old nodes could be asked, or no answer.
+    /// No answer.
     pub async fn settings(&self) -> Result<ClusterSettings, AdminError> {
         ClusterSettings::of(self.call(AdminRequest::ReportSettings).await?)
     }

@@ -372,17 +372,6 @@ fn total(pools: &[Pool], figure: impl Fn(&Pool) -> Option<u64>) -> Option<u64> {
     with_data.filter_map(figure).reduce(u64::saturating_add)
 }
 
-impl From<ClusterReport> for ClusterStatus {
-    /// From a node before protocol version 5.
-    fn from(report: ClusterReport) -> Self {
-        let nodes = report.status.view.nodes.iter().map(Into::into).collect();
-        let mut status = Self::unjudged(&report, nodes);
-        status.look_out(&report.replication_factors, None);
-        (status.health, status.warnings) = health::assess(&report, None, &status);
-        status
-    }
-}
-
 impl From<HealthReport> for ClusterStatus {
     fn from(report: HealthReport) -> Self {
         let records = report.cluster.status.view.nodes.iter();
@@ -434,7 +423,7 @@ impl From<HealthReport> for ClusterStatus {
         health::allow_for_tiering(&mut status.pools, report.demotable_bytes());
         status.look_out(&report.cluster.replication_factors, report.widest_scheme());
         crate::conditions::apply(&report.conditions(), &mut status);
-        (status.health, status.warnings) = health::assess(&report.cluster, Some(&report), &status);
+        (status.health, status.warnings) = health::assess(&report, &status);
         status
     }
 }

@@ -209,7 +209,7 @@ impl AdminClient {
     /// The feature levels of the cluster and its nodes.
     ///
     /// # Errors
-    /// [`ErrorCode::NeedsUpgrade`] when only old nodes could be asked, or no answer.
+    /// No answer.
     pub async fn feature_levels(&self) -> Result<FeatureLevels, AdminError> {
         FeatureLevels::of(self.call(AdminRequest::ReportLevels).await?)
     }

@@ -1,5 +1,5 @@
 //! Bearer tokens, and the requests on tokens, the audit log, tasks and idempotency keys.
-//! Feature level 4, protocol version 6.
+//! Feature level 4.
 //!
 //! Invariant: a token's secret is in no message and no record. Only its SHA-256 hash is.
 

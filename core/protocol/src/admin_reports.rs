@@ -1,4 +1,4 @@
-//! What nodes report to operators since protocol version 4: refusal codes, space, clients, levels.
+//! What nodes report to operators: refusal codes, space, clients, levels.
 //!
 //! Invariant: a figure that is not known is `None`, never 0.
 

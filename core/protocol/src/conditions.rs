@@ -216,7 +216,7 @@ pub struct ClusterConditions {
 }
 
 impl HealthReport {
-    /// The cluster's conditions; none from a node before RPC version 13.
+    /// The cluster's conditions.
     #[must_use]
     pub fn conditions(&self) -> ClusterConditions {
         let field = self.extensions.get(TAG_CLUSTER_CONDITIONS);

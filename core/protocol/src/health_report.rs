@@ -1,4 +1,4 @@
-//! What nodes report of the cluster's healing since protocol version 5.
+//! What nodes report of the cluster's healing.
 //!
 //! Invariant: a sum that lacks some shard names it.
 

@@ -1,4 +1,4 @@
-//! Operators' requests on master keys, and the keys of backups. Feature level 8, RPC version 10;
+//! Operators' requests on master keys, and the keys of backups. Feature level 8;
 //! docs/operations/encryption.md describes them.
 //!
 //! Invariant: the only unwrapped keys here are a backup's, which a node gives to the backup's job

@@ -1,5 +1,5 @@
 //! Buckets and objects: their records, and the messages of root, holders and operators.
-//! Feature level 6, RPC version 8; docs/protocol/objects.md has the protocol.
+//! Feature level 6; docs/protocol/objects.md has the protocol.
 
 mod admin;
 mod bucket;

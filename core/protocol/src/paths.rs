@@ -1,5 +1,5 @@
 //! The paths to a block disk: portals, reservations, and the disk's SCSI options.
-//! Feature level 10, RPC version 12; docs/protocol/clustered.md has the protocol.
+//! Feature level 10; docs/protocol/clustered.md has the protocol.
 
 mod admin;
 mod mode;

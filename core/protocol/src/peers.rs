@@ -1,5 +1,5 @@
 //! Paired clusters: their records, operators' requests, and the calls between them. Feature level
-//! 20, RPC version 23; docs/protocol/mirroring.md has the protocol.
+//! 20; docs/protocol/mirroring.md has the protocol.
 //!
 //! Invariant: `Debug` shows no secret, and no reply holds the secret of a pair.
 

@@ -1,4 +1,4 @@
-//! Rows: ordered, conditional, versioned keys and values of a disk. Feature level 6, RPC version 8;
+//! Rows: ordered, conditional, versioned keys and values of a disk. Feature level 6;
 //! docs/protocol/rows.md has the protocol.
 
 use std::collections::BTreeSet;

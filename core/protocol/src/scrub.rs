@@ -74,8 +74,8 @@ pub enum ScrubAnswer {
     Down,
     /// Nothing in time, or it is still starting.
     Silent,
-    /// Its version has no such request.
-    TooOld,
+    /// Was `TooOld`.
+    Removed3(crate::Removed),
 }
 
 /// The scrub of one node.

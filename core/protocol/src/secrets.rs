@@ -209,7 +209,7 @@ pub struct SecretsReport {
 }
 
 impl KmsReport {
-    /// `None` from a node before RPC version 13.
+    /// The report, if it has one.
     #[must_use]
     pub fn secrets(&self) -> Option<SecretsReport> {
         decode(self.extensions.get(TAG_SECRETS_REPORT)?).ok()

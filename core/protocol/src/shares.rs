@@ -1,5 +1,5 @@
 //! File shares: their shape and exports, and the messages of the root, holders and operators.
-//! Feature level 9, RPC version 11; docs/protocol/files.md has the protocol.
+//! Feature level 9; docs/protocol/files.md has the protocol.
 //!
 //! Operators use the requests on disks: a [`ShareEdit`] in a [`crate::DiskEdit`] creates a share or
 //! changes its exports, and a [`ShareSummary`] in a [`crate::DiskReport`] marks one.

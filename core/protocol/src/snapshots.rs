@@ -1,5 +1,5 @@
 //! Snapshots and clones: their records, and the messages of root, shards, proxies and operators.
-//! Feature level 5, RPC version 7; docs/protocol/snapshots.md has the protocol.
+//! Feature level 5; docs/protocol/snapshots.md has the protocol.
 //!
 //! A snapshot is a watermark: a writer id that was granted to nobody. It sees what the writers
 //! below it wrote to its disk's layer, and through that layer's gaps the disk's parent.

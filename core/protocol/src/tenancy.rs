@@ -1,4 +1,4 @@
-//! Tenants, classes of service, and the requests on disks that know of them. Level 4, RPC version 6.
+//! Tenants, classes of service, and the requests on disks that know of them. Level 4.
 //!
 //! Invariants: a change names its object by id and revision, so a delayed copy undoes nothing; no
 //! reply and no description for the audit log contains a CHAP secret.

@@ -30,7 +30,7 @@ pub(crate) struct Disk {
     pub(crate) parent: Option<Value>,
     pub(crate) used_bytes: Option<u64>,
     pub(crate) access: Rules,
-    /// No host may use it. Older clusters do not say.
+    /// No host may use it.
     #[serde(default)]
     pub(crate) closed: bool,
     #[serde(default)]
@@ -40,7 +40,7 @@ pub(crate) struct Disk {
     /// Only of the nodes that answered, in the same order each time.
     pub(crate) urls: Vec<String>,
     pub(crate) clients: Option<Vec<Client>>,
-    /// Older clusters have none.
+    /// A cluster of 1.0.0 has none.
     pub(crate) etag: Option<String>,
 }
 
@@ -52,7 +52,6 @@ pub(crate) struct Rules {
     #[serde(default)]
     pub(crate) exports: Vec<Value>,
     pub(crate) chap_user: Option<String>,
-    /// Older clusters do not say.
     #[serde(default)]
     pub(crate) has_nvme_secret: bool,
 }

@@ -294,7 +294,14 @@ const REMOVED: &[(&str, &[&str])] = &[
             "Paths(Ports(",
         ],
     ),
-    ("AdminReply", &["StatusInFull(", "Paths(Ports("]),
+    (
+        "AdminReply",
+        &[
+            "StatusInFull(",
+            "Paths(Ports(",
+            "Scrub([NodeScrub { node: n00000000000000fc, name: \"text2\", answer: TooOld",
+        ],
+    ),
     ("NodeRequest", &["Table ", "Topology ", "News "]),
     ("NodeReply", &["Table(", "Topology(", "News "]),
     ("HBlockRequest", &["Fetch "]),

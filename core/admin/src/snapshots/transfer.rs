@@ -319,7 +319,6 @@ impl AdminClient {
                 length: length_of(&range),
             })
         };
-        // An older node does not know the question.
         let Ok(SnapshotReply::Unreadable(unreadable)) = self.with_retries(search).await else {
             return Err(refusal);
         };

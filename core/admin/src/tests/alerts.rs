@@ -3,7 +3,7 @@
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{ClusterReport, Issued, IssuedKind, NodeState, SecurityReport};
 
-use super::health::healthy;
+use super::health::{healthy, judged};
 use crate::Severity::{self, Critical, Warning};
 use crate::alerts::firing;
 
@@ -14,7 +14,7 @@ const NOW: WallTime = WallTime(1000 * DAY_MS);
 fn check(change: impl FnOnce(&mut ClusterReport), expected: &[(&str, Severity)]) {
     let mut report = healthy();
     change(&mut report);
-    let alerts = firing(&report.into(), NOW);
+    let alerts = firing(&judged(report), NOW);
     let found = alerts
         .iter()
         .map(|alert| (alert.id.as_str(), alert.severity));
@@ -95,7 +95,7 @@ fn an_upgrade_is_unfinished_once_its_roll_has_ended_or_was_interrupted() {
             };
             host.attach_to(pools);
         }
-        let mut status = crate::ClusterStatus::from(report);
+        let mut status = judged(report);
         status.alerts = firing(&status, NOW);
         status
     };
@@ -147,7 +147,7 @@ fn alerts_of_hosts(certificates: &[(String, u64)]) -> Vec<String> {
     let (mut report, mut security) = (healthy(), SecurityReport::default());
     security.set_expiries("host", vec![(in_days(3), "kvm".into())]);
     security.attach_to(&mut report.pools[0].1);
-    let mut status = crate::ClusterStatus::from(report);
+    let mut status = judged(report);
     let issued = certificates.iter().map(|(name, days)| Issued {
         kind: IssuedKind::HostCertificate,
         id: days.to_string(),

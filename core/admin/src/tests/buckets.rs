@@ -3,8 +3,8 @@
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{ClusterConditions, Condition, ConditionCause};
 
-use super::health::healthy;
-use crate::{ClusterStatus, conditions};
+use super::health::{healthy, judged};
+use crate::conditions;
 
 #[test]
 fn late_events_are_not_reported_as_blocked_hosts() {
@@ -15,7 +15,7 @@ fn late_events_are_not_reported_as_blocked_hosts() {
         condition.is_critical = number == 0;
         report.conditions.push(condition);
     }
-    let mut status = ClusterStatus::from(healthy());
+    let mut status = judged(healthy());
     conditions::apply(&report, &mut status);
     assert_eq!(status.alerts[0].id, "events_undelivered:b0");
     let texts = Vec::from_iter(conditions::findings(&status).into_iter().map(|it| it.1));

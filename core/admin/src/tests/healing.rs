@@ -20,7 +20,7 @@ fn status(change: impl FnOnce(&mut HealthReport)) -> ClusterStatus {
     let mut report = HealthReport {
         cluster: healthy(),
         state: ClusterState::default(),
-        root_members: members.clone(),
+        root_members: members,
         disks: vec![(VirtualDiskId(7), "db".into())],
         replication: ReplicationReport {
             disks: vec![DiskReplication {
@@ -33,7 +33,6 @@ fn status(change: impl FnOnce(&mut HealthReport)) -> ClusterStatus {
         unreported: Vec::new(),
         extensions: Extensions::default(),
     };
-    report.cluster.status.shards[0].members = members;
     change(&mut report);
     report.into()
 }

@@ -2,8 +2,8 @@
 
 use hedgerow_env::{GroupId, NodeId, StoreId, WallTime};
 use hedgerow_protocol::{
-    ClusterReport, Extensions, FullStatus, Location, NodeRecord, NodeState, PoolReport, Residence,
-    Roles, SecurityReport, ShardView, StatusView, StoreRecord, TlsMode,
+    ClusterReport, Extensions, FullStatus, HealthReport, Location, NodeRecord, NodeState,
+    PoolReport, Residence, Roles, SecurityReport, ShardView, StatusView, StoreRecord, TlsMode,
 };
 use serde_json::{json, to_value};
 
@@ -45,7 +45,24 @@ fn pool(number: u64) -> PoolReport {
 fn status(change: impl FnOnce(&mut ClusterReport)) -> ClusterStatus {
     let mut report = healthy();
     change(&mut report);
-    report.into()
+    judged(report)
+}
+
+/// The status of `cluster`, whose shards report no disks.
+pub(super) fn judged(cluster: ClusterReport) -> ClusterStatus {
+    without_disks(cluster).into()
+}
+
+fn without_disks(cluster: ClusterReport) -> HealthReport {
+    HealthReport {
+        cluster,
+        state: Default::default(),
+        root_members: Vec::new(),
+        disks: Vec::new(),
+        replication: Default::default(),
+        unreported: Vec::new(),
+        extensions: Extensions::default(),
+    }
 }
 
 pub(super) fn healthy() -> ClusterReport {
@@ -61,7 +78,7 @@ pub(super) fn healthy() -> ClusterReport {
             shards: vec![ShardView {
                 shard: GroupId(3),
                 leader: Some(NodeId(2)),
-                members: vec![NodeId(1), NodeId(2), NodeId(9)],
+                members: vec![NodeId(1), NodeId(2), NodeId(3)],
                 containers: Some(4),
             }],
         },
@@ -103,7 +120,7 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "roles": ["pages", "hblock", "proxy"], "address": "n1:7100", "data_centre": "", "rack": "",
         "failed": false, "replaced_by": null, "maintenance": false, "suspect": null,
         "maintenance_ends_at": null,
-        "drained": false, "containers": null, "metadata_replicas": null,
+        "drained": false, "containers": 0, "metadata_replicas": 1,
         "tls": null, "exposed": null, "certificate_expires": null, "authority_expires": null,
         "api_certificate_expires": null, "host": null,
     });
@@ -113,12 +130,12 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "state": "ok", "reason": null, "holds_data": true, "capacity_bytes": 1000,
         "used_bytes": 100, "available_bytes": 700, "used_percent": 12, "file_system_bytes": 1000,
         "suspect": null, "flash": null, "space": null, "scrub": null, "draining": false,
-        "system": true, "containers": null, "warning_percent": 80,
+        "system": true, "containers": 0, "warning_percent": 80,
         "etag": "\"4fb896f4279dee9c\"",
     });
     assert_eq!(status["pools"].take()[0], pool);
     assert_eq!(status["outlook"].take()["usable_capacity_bytes"], 800);
-    let members = ["n1", "n2", "0000000000000009"];
+    let members = ["n1", "n2", "n3"];
     let rest = json!({
         "cluster": "c1", "disks": 1, "under_replicated_bytes": 0, "damaged": 0, "feature_level": hedgerow_protocol::FEATURE_LEVEL,
         "silent_nodes": [], "silent_groups": [], "split": null, "nodes": null, "pools": null,
@@ -126,11 +143,18 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
         "health": "ok", "warnings": [], "capacity_bytes": 3000, "used_bytes": 300,
         "savings": null, "usable_bytes": 700, "outlook": null,
         "available_bytes": 2100, "used_percent": 12,
-        "misplaced_bytes": null, "disk_health": null, "activities": [], "alerts": [],
+        "misplaced_bytes": 0, "disk_health": [], "activities": [], "alerts": [],
         "catching_up": [], "held": false,
         "backups": { "ok": 0, "pending": 0, "failed": 0, "overdue": 0, "oldest_age_seconds": null },
     });
     assert_eq!(status, rest);
+}
+
+#[test]
+fn a_shard_shows_a_removed_member_by_its_id() {
+    let status = status(|report| report.status.shards[0].members[2] = NodeId(9));
+    let members = json!(["n1", "n2", "0000000000000009"]);
+    assert_eq!(to_value(status).unwrap()["shards"][0]["members"], members);
 }
 
 #[test]
@@ -256,10 +280,18 @@ fn what_no_node_reported_is_null_and_named() {
     );
     let pool = &one_down.pools[2];
     assert_eq!((pool.state, pool.used_bytes), (PoolState::Unknown, None));
-    assert!(one_down.warnings[1].contains("do not include n3"));
+    assert!(
+        one_down
+            .warnings
+            .iter()
+            .any(|text| text.contains("do not include n3"))
+    );
 
-    let all_old = check(|report| report.pools.clear(), Health::Ok, "n1, n2, n3");
-    assert_eq!((all_old.used_bytes, all_old.used_percent), (None, None));
+    let all_silent = check(|report| report.pools.clear(), Health::Ok, "n1, n2, n3");
+    assert_eq!(
+        (all_silent.used_bytes, all_silent.used_percent),
+        (None, None)
+    );
 }
 
 #[test]
@@ -272,11 +304,14 @@ fn lost_redundancy_is_degraded_and_lost_service_is_critical() {
     check(failed, Degraded, "has failed: EIO");
     check(|r| r.status.view.silent_groups.push(3), Critical, "shard 3");
     check(|r| r.status.shards.clear(), Critical, "forming");
-    let single_copy = |report: &mut ClusterReport| {
-        lose_last_node(report);
-        report.replication_factors = vec![1, 3];
-    };
-    check(single_copy, Critical, "replication factor 1");
+
+    // Without the shard's report on its copies, the replication factors decide.
+    let mut report = without_disks(healthy());
+    lose_last_node(&mut report.cluster);
+    (report.cluster.replication_factors, report.unreported) = (vec![1, 3], vec![GroupId(3)]);
+    let status = ClusterStatus::from(report);
+    assert_eq!(status.health, Critical);
+    assert!(status.warnings[0].contains("replication factor 1"));
 }
 
 #[test]

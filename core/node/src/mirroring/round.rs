@@ -505,7 +505,6 @@ async fn apply_data(
         Err(Uncopied::Refused(refusal)) => refusal,
         copied => return Ok(copied?),
     };
-    // An older peer does not know the question.
     let question = MirrorPull::Unreadable(source, data.to_vec());
     let (reply, mut received_bytes) = link.pull(question, 0).await.map_err(|_| refusal)?;
     let unreadable = whole_blocks(unreadable_in(reply, data)?, block_bytes(writer));

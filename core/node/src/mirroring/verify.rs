@@ -222,7 +222,6 @@ impl Verification<'_> {
             Err(refusal @ AdminError::Refused(RefusalKind::OTHER, _)) => refusal,
             compared => return compared,
         };
-        // An older peer does not know the question.
         let question = MirrorPull::Unreadable(self.source(), ranges.to_vec());
         let [own, other] = self.ask_both(question).await.map_err(|_| refusal)?;
         let (mut differences, mut intact) = (Vec::new(), ranges.to_vec());

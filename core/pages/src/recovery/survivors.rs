@@ -44,7 +44,7 @@ pub async fn call(
         }
     }
     Err(RecoveryError(format!(
-        "{name} at {} does not answer, or runs an older release",
+        "{name} at {} does not answer",
         node.address
     )))
 }

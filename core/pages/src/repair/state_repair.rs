@@ -5,7 +5,7 @@
 //!
 //! Invariants: the new state reaches the own purge mark, so no acknowledged entry is lost; the damaged files
 //! are removed only when a replacement has been read to its end; a crash leaves a state that is complete, or one that ends
-//! before the purge mark and is repaired again; the replica retires only while a majority runs without it.
+//! before the purge mark and is repaired again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -14,8 +14,8 @@ use std::time::Duration;
 use hedgerow_disk::descriptors;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{GroupId, Phase, event};
-use hedgerow_net::{CallError, CallOptions};
-use hedgerow_protocol::{GroupMember, LogFetch, LogFetched, MemberId, encode};
+use hedgerow_net::CallOptions;
+use hedgerow_protocol::{GroupMember, MemberId, encode};
 use openraft::storage::RaftLogStorage as _;
 
 use super::log_repair::AskError;
@@ -31,9 +31,6 @@ use crate::state::{Machine, StateError};
 use crate::store::staging::StagingError;
 use crate::store::state_names::state_name;
 use crate::store::state_store::StateStore;
-
-/// The RPC version that brought [`StateFetch`].
-const FETCH_VERSION: u16 = 27;
 /// For one answer: the peer may commit its changed rows first.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -74,7 +71,7 @@ enum Failure {
 enum Round {
     Repaired(StateHandle),
     Later,
-    /// A majority runs, on a release that cannot serve its state.
+    /// Only a mutant retires the replica instead of repairing it.
     Rejoin,
 }
 
@@ -109,10 +106,7 @@ impl Supervisor {
         step: FetchStep,
     ) -> Result<StateFetched, AskError> {
         let request = encode(&StateFetch { group, from, step });
-        let options = CallOptions {
-            least_version: FETCH_VERSION,
-            ..CallOptions::within(FETCH_TIMEOUT)
-        };
+        let options = CallOptions::within(FETCH_TIMEOUT);
         self.ask_log_store(peer, request, options).await
     }
 
@@ -212,15 +206,11 @@ impl StateRepairer {
         }
     }
 
-    /// Everybody who may have the state, and the voters.
-    fn peers(&self, supervisor: &Supervisor) -> (Vec<GroupMember>, Vec<MemberId>) {
+    /// Everybody who may have the state.
+    fn peers(&self, supervisor: &Supervisor) -> Vec<GroupMember> {
         let listed = supervisor.voters.get().map(|voters| voters(self.group));
         let listed = listed.unwrap_or_default();
         let memberships = self.former.iter().chain(&self.memberships);
-        let voters = match memberships.clone().next_back() {
-            Some(newest) if listed.is_empty() => newest.voter_ids().collect(),
-            _ => listed.iter().map(|voter| voter.member).collect(),
-        };
         let known = memberships
             .flat_map(Membership::nodes)
             .map(|it| it.1.clone());
@@ -228,7 +218,7 @@ impl StateRepairer {
             .chain(listed)
             .filter(|it| it.node != supervisor.host.node);
         let by_node = BTreeMap::from_iter(others.map(|peer| (peer.node, peer)));
-        (by_node.into_values().collect(), voters)
+        by_node.into_values().collect()
     }
 
     async fn round(&self, supervisor: &Supervisor) -> Round {
@@ -252,32 +242,23 @@ impl StateRepairer {
         let Some(purged) = self.log.core().purged() else {
             return outcome(self.empty_state(supervisor).await);
         };
-        let ((peers, voters), mut older_voters) = (self.peers(supervisor), 0);
         let mut is_stuck = true;
-        for peer in &peers {
-            match self.ask(supervisor, peer, FetchStep::Open { purged }).await {
-                Ok(StateFetched::Opened(meta, _)) => {
-                    is_stuck = false;
-                    self.note(supervisor, |progress| {
-                        (progress.is_stuck, progress.chunks) = (false, 0)
-                    });
-                    let copied = outcome(self.replace(supervisor, peer, &meta, purged).await);
-                    if matches!(copied, Round::Repaired(_)) {
-                        return copied;
-                    }
-                }
-                Err(AskError::Call(CallError::Older { .. })) if voters.contains(&peer.member) => {
-                    older_voters += usize::from(self.runs_at(supervisor, peer).await);
-                }
-                Ok(_) | Err(_) => {}
+        for peer in &self.peers(supervisor) {
+            let opened = self.ask(supervisor, peer, FetchStep::Open { purged }).await;
+            let Ok(StateFetched::Opened(meta, _)) = opened else {
+                continue;
+            };
+            is_stuck = false;
+            self.note(supervisor, |progress| {
+                (progress.is_stuck, progress.chunks) = (false, 0)
+            });
+            let copied = outcome(self.replace(supervisor, peer, &meta, purged).await);
+            if matches!(copied, Round::Repaired(_)) {
+                return copied;
             }
         }
         self.note(supervisor, |progress| progress.is_stuck = is_stuck);
-        // A replica under repair does not run, so those that retire here always leave a majority.
-        match 2 * older_voters > voters.len() {
-            true => Round::Rejoin,
-            false => Round::Later,
-        }
+        Round::Later
     }
 
     async fn ask(
@@ -307,14 +288,6 @@ impl StateRepairer {
             true => Ok(fetched),
             false => Err(Failure::Cancelled),
         }
-    }
-
-    /// Whether the replica of `peer` runs. Every release answers this.
-    async fn runs_at(&self, supervisor: &Supervisor, peer: &GroupMember) -> bool {
-        let (group, wanted) = (self.group, Vec::new());
-        let request = encode(&LogFetch { group, wanted });
-        let asked = supervisor.ask_log_store(peer, request, CallOptions::within(FETCH_TIMEOUT));
-        asked.await.is_ok_and(|fetched: LogFetched| fetched.runs)
     }
 
     async fn remove_files(&self, supervisor: &Supervisor) -> Result<(), Failure> {

@@ -1,4 +1,4 @@
-//! Mirroring to a second cluster. Feature level 20, RPC version 23; docs/protocol/mirroring.md has
+//! Mirroring to a second cluster. Feature level 20; docs/protocol/mirroring.md has
 //! the protocol.
 
 mod admin;

@@ -1,4 +1,4 @@
-//! Backing a bucket up and restoring it, as its ranges and its rows. Feature level 8, RPC version 10.
+//! Backing a bucket up and restoring it, as its ranges and its rows. Feature level 8.
 //!
 //! Invariants: a restored bucket serves nothing until its restore has finished; its stamps are
 //! greater than all that it was restored with.

@@ -104,7 +104,7 @@ impl Mover {
                 StepOutcome::Yielded => {}
                 _ if turn.moved_bytes > 0 => break,
                 StepOutcome::Failed(setback) => return Err(interrupted(setback)),
-                StepOutcome::Counted { .. } | StepOutcome::Uncounted => {
+                StepOutcome::Counted { .. } => {
                     unreachable!("a move counts nothing")
                 }
             }

@@ -135,8 +135,6 @@ pub(crate) async fn count_garbage(
     };
     match groups.shard(group, request, ASK_TIMEOUT).await {
         Ok(ShardReply::Garbage { count, next }) => StepOutcome::Counted { count, next },
-        // The answer to the fallback that an older leader gets.
-        Ok(ShardReply::Names(_)) => StepOutcome::Uncounted,
         Ok(_) | Err(_) => StepOutcome::Failed(Setback::Metadata),
     }
 }

@@ -103,7 +103,7 @@ impl Remounts {
         };
         let (to, context) = ((&*self.shares, holder), Encoder::default());
         match forward(to, (peer, &call), SMALL_REPLY_BYTES, context).await {
-            // So answers a holder of an earlier release, however often it is asked.
+            // An unknown outcome is not retried, since the host's lock requests wait for this report.
             Ok(_) | Err(FileError::Unknown) => Ok(()),
             Err(error) => Err(error),
         }

@@ -35,7 +35,7 @@ pub(super) struct Context {
     pub(super) limit: (usize, Status),
     /// The session's token, if the run changes files.
     pub(super) token: Option<Token>,
-    /// Of the client's connection. A node of an earlier release neither sends nor reads it.
+    /// Of the client's connection.
     pub(super) security: HostSecurity,
 }
 
@@ -73,12 +73,8 @@ fn encode_token(output: &mut Encoder, token: Option<Token>) {
     output.optional(token, |output, token| _ = output.u64(token.0));
 }
 
-/// A node of an earlier release ends its message before the token, and ignores one.
 fn decode_token(input: &mut Decoder) -> Result<Option<Token>, XdrError> {
-    match input.remaining() {
-        0 => Ok(None),
-        _ => Ok(input.optional(Decoder::u64)?.map(Token)),
-    }
+    Ok(input.optional(Decoder::u64)?.map(Token))
 }
 
 /// What came of a run besides its results.

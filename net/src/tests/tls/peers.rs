@@ -1,7 +1,6 @@
 //! Who is let in, and what is believed of them.
 
 use super::*;
-use crate::VersionRange;
 use crate::tls::DenyList;
 
 /// Lists everything that handshakes tell a node.
@@ -232,22 +231,12 @@ async fn a_secret_lifts_the_limits_of_a_connection_but_opens_no_other_service() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_plaintext_client_of_any_version_is_told_to_use_a_credential() {
+async fn a_plaintext_client_is_told_to_use_a_credential() {
     let (cluster, authority) = (Cluster::new(), Authority::new());
     cluster.secured(&authority.node(1), 1).await;
     let tool = crate::admin::client(cluster.env.clone()).unwrap();
     assert_refused(ask(&tool, 1, DOOR).await, "(Unauthenticated)");
-    let config = RpcConfig {
-        versions: VersionRange {
-            oldest: 1,
-            newest: 5,
-        },
-        ..RpcConfig::default()
-    };
-    let old = Rpc::start_client(cluster.env.clone(), (*tool.identity()).clone(), config).unwrap();
-    for tool in [tool, old] {
-        assert_refused(ask(&tool, 1, DOOR).await, "--credential");
-    }
+    assert_refused(ask(&tool, 1, DOOR).await, "--credential");
 }
 
 #[tokio::test(start_paused = true)]

@@ -232,18 +232,10 @@ fn exports_request(listed: &DiskEntries) -> NodeRequest {
 }
 
 fn warnings(usage_error: Option<GroupError>, silent: &[String]) -> Vec<String> {
-    let usage = usage_error.map(|error| match error {
-        GroupError::Unexpected { group } => {
-            format!(
-                "usage is unknown: the leader of shard {} runs an older version",
-                group.0
-            )
-        }
-        error => format!("usage is unknown: {error}"),
-    });
+    let usage = usage_error.map(|error| format!("usage is unknown: {error}"));
     let clients = (!silent.is_empty()).then(|| {
         let nodes = silent.join(", ");
-        format!("clients of {nodes} are not listed (no answer, or an older version)")
+        format!("clients of {nodes} are not listed (no answer)")
     });
     usage.into_iter().chain(clients).collect()
 }

@@ -46,7 +46,7 @@ impl Nodes {
             if let Some(NodeReply::Drives(report)) = asked.await {
                 return *report;
             }
-            problem = "the node does not answer, or runs an older release";
+            problem = "the node does not answer";
         }
         let mut report = NodeDrives::default();
         report.node.clone_from(&record.name);

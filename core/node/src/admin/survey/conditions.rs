@@ -36,7 +36,7 @@ pub(in crate::admin) struct ConditionSurvey {
 }
 
 impl Surveyor {
-    /// A node that does not answer, or is of an older release, counts as having no condition.
+    /// A node that does not answer counts as having no condition.
     #[inline(never)]
     pub(in crate::admin) fn conditions<'a>(
         &'a self,

@@ -130,7 +130,7 @@ pub(super) fn scrub(nodes: &[NodeScrub]) -> Observed {
     let mut message = format!("{damaged} damaged, {unrepaired} not repaired");
     if !unchecked.is_empty() {
         let names = listed(&unchecked);
-        message += &format!("; no result from {names}: down, restarted, too old, or a failed pool");
+        message += &format!("; no result from {names}: down, restarted, or a failed pool");
     }
     let phase = match (is_running, unrepaired == 0 && unchecked.is_empty()) {
         (true, _) => TaskPhase::Running,

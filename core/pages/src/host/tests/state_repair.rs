@@ -9,7 +9,7 @@ use hedgerow_protocol::{MetadataScrub, ReplicaHealth};
 use tokio::time::sleep;
 
 use super::damage::{damage, damage_beneath_cache, records};
-use super::healing::{entry_at, of_three_with, until_it_is_retired, until_it_runs};
+use super::healing::{entry_at, of_three_with, until_it_runs};
 use super::world::{Cluster, GROUP, Node, PATIENCE};
 use crate::log::record::Kind;
 
@@ -252,21 +252,6 @@ async fn a_repair_waits_for_space() {
     assert_eq!(health(&cluster.nodes[0]), ReplicaHealth::Repairing);
     cluster.nodes[0].disk.limit(u64::MAX);
     check_healed(&mut cluster, &mut model).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn among_older_peers_a_replica_retires_only_while_they_are_a_majority() {
-    let (mut cluster, _) = group(3, 73).await;
-    cut_power(&mut cluster).await;
-    rot(&cluster.nodes[0]);
-    (cluster.nodes[1].version, cluster.nodes[2].version) = (26, 26);
-    for node in &mut cluster.nodes[..2] {
-        node.start().await;
-    }
-    sleep(2 * PATIENCE).await;
-    assert_eq!(health(&cluster.nodes[0]), ReplicaHealth::Stuck);
-    cluster.nodes[2].start().await;
-    until_it_is_retired(&cluster.nodes[0]).await;
 }
 
 /// A sole voter has no peer, so it survives the restart only if the scrub has rewritten everything.

@@ -148,8 +148,6 @@ pub(crate) struct Node {
     misdirected: Arc<Mutex<Option<NodeId>>>,
     /// The voters of [`GROUP`], as the cluster's table would list them.
     voters: Arc<Mutex<Vec<GroupMember>>>,
-    /// The newest RPC version that it speaks, from its next start on.
-    pub(crate) version: u16,
     running: Option<Running>,
 }
 
@@ -176,7 +174,6 @@ impl Node {
             starts: 0,
             misdirected: Arc::default(),
             voters: Arc::default(),
-            version: RpcConfig::default().versions.newest,
             running: None,
         }
     }
@@ -253,8 +250,7 @@ impl Node {
     }
 
     async fn listen(&self, env: &Env, identity: Identity) -> Rpc {
-        let (mut config, address) = (RpcConfig::default(), self.address());
-        config.versions.newest = self.version;
+        let (config, address) = (RpcConfig::default(), self.address());
         self.network.unlisten(&address);
         let started = Rpc::start(env.clone(), identity, config, &address).await;
         started.expect("nobody else listens there")

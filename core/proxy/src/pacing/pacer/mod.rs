@@ -69,8 +69,6 @@ pub(crate) enum StepOutcome {
         count: GarbageCount,
         next: Option<BlobName>,
     },
-    /// The shard's leader is of a release that cannot count.
-    Uncounted,
     Moved {
         bytes: u64,
         next: Option<Cursor>,
@@ -130,7 +128,6 @@ struct ContainerDebt {
     debt_bytes: u64,
     /// Since the newest pass began.
     discarded_bytes: u64,
-    is_uncounted: bool,
     /// Set while its last step failed.
     retry_at: Option<Instant>,
     /// When its last step was, counted in steps.
@@ -147,9 +144,6 @@ struct ContainerDebt {
 impl ContainerDebt {
     /// The most garbage that it may have gained.
     fn suspected_bytes(&self) -> u64 {
-        if self.is_uncounted {
-            return 0;
-        }
         let in_pass = self.pass.map_or(0, |pass| pass.garbage_bytes);
         self.debt_bytes + self.discarded_bytes + in_pass
     }
@@ -161,7 +155,7 @@ impl ContainerDebt {
 
     /// The debt that writers may be made to wait for.
     fn enforced_bytes(&self) -> u64 {
-        let is_stuck = self.is_uncounted || self.retry_at.is_some();
+        let is_stuck = self.retry_at.is_some();
         if is_stuck { 0 } else { self.debt_bytes }
     }
 
@@ -172,7 +166,6 @@ impl ContainerDebt {
             self.pass = Some(pass);
             return;
         }
-        self.is_uncounted = false;
         self.is_clean = pass.counted.garbage_bytes == 0;
         self.had_garbage = !self.is_clean;
         if self.live_bytes != pass.counted.live_bytes {
@@ -311,12 +304,8 @@ impl Pacer {
             let pace = match pass.map(|pass| pass.step) {
                 // The count and the first move are one turn.
                 Some(FIRST_MOVE) => pressure.max(Pace::Brisk),
-                Some(CompactionStep::Move { .. }) if is_idle && !account.is_uncounted => {
-                    pressure.max(Pace::Brisk)
-                }
-                _ if is_critical && !account.is_clean && !account.is_uncounted => {
-                    pressure.max(Pace::Brisk)
-                }
+                Some(CompactionStep::Move { .. }) if is_idle => pressure.max(Pace::Brisk),
+                _ if is_critical && !account.is_clean => pressure.max(Pace::Brisk),
                 _ => pressure,
             };
             let longest_wait = std::cmp::Reverse((account.turn, *index));
@@ -357,11 +346,6 @@ impl Pacer {
             account.retry_at = matches!(outcome, StepOutcome::Failed(_)).then(|| now + RETRY_PAUSE);
             match outcome {
                 StepOutcome::Counted { count, next } => account.counted(pass, count, next),
-                StepOutcome::Uncounted => {
-                    account.is_uncounted = true;
-                    let step = FIRST_MOVE;
-                    account.pass = Some(CompactionPass { step, ..pass });
-                }
                 StepOutcome::Moved {
                     bytes,
                     next,

@@ -230,21 +230,16 @@ fn a_discard_hurries_compaction_and_makes_no_writer_wait() {
 }
 
 #[test]
-fn no_writer_waits_for_a_container_that_cannot_be_compacted_or_counted() {
+fn no_writer_waits_for_a_container_that_cannot_be_compacted() {
     let now = Instant::default();
-    for (outcome, later) in [
-        (StepOutcome::Failed(Setback::Read), None),
-        (StepOutcome::Uncounted, Some(FIRST)),
-    ] {
-        let mut pacer = Pacer::default();
-        pacer.note(FIRST, Changed::Written(1 << 30));
-        assert!(pacer.is_over_limit());
-        pacer.begin(FIRST);
-        pacer.end(FIRST, outcome, now);
-        assert!(!pacer.is_over_limit());
-        assert_eq!(pacer.plan(now, false).map(|(index, _)| index), later);
-        assert!(pacer.plan(now + RETRY_PAUSE, false).is_some());
-    }
+    let mut pacer = Pacer::default();
+    pacer.note(FIRST, Changed::Written(1 << 30));
+    assert!(pacer.is_over_limit());
+    pacer.begin(FIRST);
+    pacer.end(FIRST, StepOutcome::Failed(Setback::Read), now);
+    assert!(!pacer.is_over_limit());
+    assert!(pacer.plan(now, false).is_none());
+    assert!(pacer.plan(now + RETRY_PAUSE, false).is_some());
 }
 
 /// Takes every step that is due at `now`, with these counts; no move frees anything.
