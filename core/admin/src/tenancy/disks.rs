@@ -1,7 +1,4 @@
 //! Creates, changes, lists and locates disks with their owners, classes and rules.
-//!
-//! Invariant: a change that an older request can say is sent as that request, so it works with older
-//! nodes and below feature level 4.
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{

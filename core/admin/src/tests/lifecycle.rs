@@ -10,7 +10,7 @@ use super::*;
 async fn a_change_of_settings_keeps_one_that_got_in_between() {
     let row = |revision, settings| AdminReply::Settings {
         row: SettingsRow { revision, settings },
-        feature_level: 3,
+        feature_level: 24,
     };
     let theirs = Settings {
         rebuild_after_ms: 10_000,

@@ -13,7 +13,8 @@ pub struct OptionField {
     pub(super) tag: u16,
     /// Its critical tag in a disk's or a class's edit, and in a policy change.
     pub(super) edit_tag: u16,
-    /// The feature level that a change, or any value but the default, needs.
+    /// The feature level that the root demands for a change. A level above 24 must also be checked
+    /// where disks and classes are created.
     pub(super) level: u16,
     /// The value of a record without the field.
     pub(super) default: &'static [u8],
