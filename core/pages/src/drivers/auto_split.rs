@@ -13,8 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_env::{GroupId, Instant, event};
 use hedgerow_protocol::{
-    LEVEL_COUNTERS, ROOT_GROUP, RootAnswer, RootCommand, RootQuery, SLOTS_MAX, ShardRange,
-    ShardReply, ShardRequest, ShardTable,
+    RootAnswer, RootCommand, RootQuery, SLOTS_MAX, ShardRange, ShardReply, ShardRequest, ShardTable,
 };
 
 use super::Drivers;
@@ -97,9 +96,7 @@ impl Drivers {
             self.env.sleep(self.config.round * ROUNDS).await;
             let state = self.client.directory().view().state;
             let limit = state.settings.settings.split_after_blobs;
-            let (Some((replica, _)), Some(limit), true) =
-                (self.leading(ROOT_GROUP), limit, state.can_heal())
-            else {
+            let (Some((replica, _)), Some(limit)) = (self.leading_root(), limit) else {
                 sizes = Sizes::default();
                 continue;
             };
@@ -115,21 +112,14 @@ impl Drivers {
 
     async fn measure(&self, sizes: &mut Sizes, table: &ShardTable, limit: u64) {
         let due = sizes.due(table, limit, self.env.now());
-        let request = match self.client.directory().view().state.feature_level {
-            LEVEL_COUNTERS.. => ShardRequest::Size,
-            _ => ShardRequest::Statistics,
-        };
         let ask = |(group, _): &(GroupId, ShardRange)| {
-            self.client.shard(*group, request.clone(), ASK_TIMEOUT)
+            self.client.shard(*group, ShardRequest::Size, ASK_TIMEOUT)
         };
         let replies = join_all(due.iter().map(ask)).await;
         for ((group, range), reply) in due.into_iter().zip(replies) {
-            let size = match reply {
-                Ok(ShardReply::Size { rows, indices }) => (rows, indices),
-                Ok(ShardReply::Statistics(said)) => (said.blobs, said.containers),
-                _ => continue,
-            };
-            sizes.note(group, range, size, self.env.now());
+            if let Ok(ShardReply::Size { rows, indices }) = reply {
+                sizes.note(group, range, (rows, indices), self.env.now());
+            }
         }
     }
 

@@ -42,11 +42,10 @@ impl Drivers {
 
     /// The running replicas whose groups the table lists without them.
     fn unlisted(&self) -> Vec<(GroupId, MemberId)> {
-        let directory = self.client.directory();
-        if !directory.view().state.can_heal() {
+        if !self.is_migrated() {
             return Vec::new();
         }
-        let table = directory.table();
+        let table = self.client.directory().table();
         let unlisted = |group| {
             let own = self.replicas.replica(group)?.member();
             let mut members = table.group(group)?.members.iter();

@@ -17,7 +17,6 @@ use hedgerow_protocol::{
 };
 
 use super::Drivers;
-use super::health::without_silence;
 use crate::replica::GroupReplica;
 use crate::root::absence::{self, Holdings, counted, is_member};
 
@@ -54,8 +53,6 @@ struct Left {
     /// Shards that did not report.
     silent_shards: u64,
     is_splitting: bool,
-    /// Replicas move only from feature level 3 on.
-    can_move_replicas: bool,
 }
 
 impl Left {
@@ -85,9 +82,6 @@ impl Left {
         let lacking = format!("{} another node with role pages", need(blocked));
         match self.replicas {
             0 => {}
-            _ if !self.can_move_replicas => {
-                parts.push(format!("{replicas} left until `hedgerow cluster upgrade`"));
-            }
             all if all == blocked => parts.push(format!("{replicas} {lacking}")),
             _ if blocked == 0 => parts.push(format!("{replicas} left")),
             _ => parts.push(format!("{replicas} left, {blocked} {lacking}")),
@@ -105,11 +99,9 @@ fn draining(view: &ClusterView) -> impl Iterator<Item = &NodeRecord> {
     nodes.filter(|node| node.state == NodeState::Draining)
 }
 
-/// Below feature level 3 only the reason says so.
 fn is_drained(view: &ClusterView, record: &NodeRecord) -> bool {
     let status = view.state.node(record.node);
-    without_silence(&record.reason) == DRAINED_REASON
-        && (!view.state.can_heal() || status.is_some_and(|status| status.drained))
+    record.reason == DRAINED_REASON && status.is_some_and(|status| status.drained)
 }
 
 impl Survey {
@@ -124,7 +116,6 @@ impl Survey {
             blocked_replicas: count(blocked.count()),
             silent_shards: count(self.table.distinct().len() - self.reports.len()),
             is_splitting: self.split.is_some(),
-            can_move_replicas: self.view.state.can_heal(),
         }
     }
 
@@ -152,7 +143,7 @@ impl Survey {
             }
             let reason = left.text();
             let drained = reason == DRAINED_REASON;
-            let has_moved = with_progress && reason != without_silence(&record.reason);
+            let has_moved = with_progress && reason != record.reason;
             (drained != was_drained || has_moved).then_some(DrainProgress {
                 node: record.node,
                 drained,
@@ -160,18 +151,6 @@ impl Survey {
             })
         });
         changed.collect()
-    }
-
-    fn commands(&self, nodes: Vec<DrainProgress>) -> Vec<RootCommand> {
-        if self.view.state.can_heal() {
-            return vec![RootCommand::ReportDrains(DrainReport {
-                topology_index: self.view.topology.index,
-                epoch: self.table.epoch,
-                nodes,
-            })];
-        }
-        let tell = |DrainProgress { node, reason, .. }| RootCommand::TellDraining { node, reason };
-        nodes.into_iter().map(tell).collect()
     }
 }
 
@@ -210,7 +189,12 @@ impl Drivers {
             for DrainProgress { node, reason, .. } in &changes {
                 event!(self.env, Info, "pages", "draining {node}: {reason}");
             }
-            self.propose_root(survey.commands(changes)).await;
+            let command = RootCommand::ReportDrains(DrainReport {
+                topology_index: survey.view.topology.index,
+                epoch: survey.table.epoch,
+                nodes: changes,
+            });
+            self.propose_root(vec![command]).await;
         }
     }
 
@@ -218,7 +202,7 @@ impl Drivers {
     /// member. The table lacks learners, and voters that were added just before the drain began; no
     /// later one gets a replica number.
     async fn confirm_drained(&self, survey: &Survey, changes: &mut Vec<DrainProgress>) {
-        if !survey.view.state.can_heal() || !changes.iter().any(|change| change.drained) {
+        if !changes.iter().any(|change| change.drained) {
             return;
         }
         let mut answers = Vec::new();

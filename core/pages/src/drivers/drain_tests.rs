@@ -2,8 +2,8 @@
 
 use hedgerow_env::{GroupId, MapEpoch, NodeId, StoreId};
 use hedgerow_protocol::{
-    ClusterState, GroupMember, LEVEL_HEALING, Location, NodeStatus, ROOT_GROUP, Residence,
-    ShardRange, StoreHolding, StoreRecord, Topology,
+    GroupMember, Location, NodeStatus, ROOT_GROUP, Residence, ShardRange, StoreHolding,
+    StoreRecord, Topology,
 };
 
 use super::*;
@@ -46,10 +46,7 @@ fn survey(nodes: u64, members: &[u64], containers: u64, blocked_containers: u64)
                 index: 1,
                 nodes: (1..=nodes).map(record).collect(),
             }),
-            state: Arc::new(ClusterState {
-                feature_level: LEVEL_HEALING,
-                ..ClusterState::default()
-            }),
+            state: Arc::default(),
         },
         table: ShardTable {
             epoch: MapEpoch(1),
@@ -134,19 +131,8 @@ fn drained_is_recorded_at_once_and_withdrawn_only_on_evidence() {
 }
 
 #[test]
-fn below_level_3_only_the_reason_is_recorded_and_the_upgrade_adds_the_flag() {
-    let mut voter = survey(4, &[1, 2, 3], 0, 0);
-    Arc::make_mut(&mut voter.view.state).feature_level = 2;
-    let text = "holds no data; 2 metadata replicas left until `hedgerow cluster upgrade`";
-    assert_eq!(voter.changes(true)[0].reason, text);
-
+fn a_node_that_only_its_reason_calls_drained_gets_the_flag() {
     let mut survey = survey(4, OTHERS, 0, 0);
-    Arc::make_mut(&mut survey.view.state).feature_level = 2;
-    let (node, reason) = (NodeId(1), DRAINED_REASON.to_owned());
-    let commands = survey.commands(survey.changes(true));
-    assert_eq!(commands, [RootCommand::TellDraining { node, reason }]);
     Arc::make_mut(&mut survey.view.topology).nodes[0].reason = DRAINED_REASON.into();
-    assert_eq!(survey.changes(true), []);
-    Arc::make_mut(&mut survey.view.state).feature_level = LEVEL_HEALING;
     assert!(survey.changes(false)[0].drained);
 }

@@ -1,5 +1,5 @@
-//! The steps of a group's membership that every feature level has: the shards' first members, growth
-//! as nodes join, and removal of retired members. Pure. From level 3 on, `voters` decides the rest.
+//! The steps of a group's membership that do not depend on the nodes' health: the shards' first
+//! members, the removal of retired members, and the root's record. Pure. `voters` decides the rest.
 //!
 //! Invariants: retired members are removed before any other change, one at a time, and only while the
 //! others are a majority; a joint configuration is finished before anything is added; the members of
@@ -43,7 +43,7 @@ pub(super) fn plan_shards(
     let mut shards = Vec::with_capacity(count);
     for number in (1_u32..).take(count) {
         let group = GroupId(number);
-        let chosen = choose_group_members(group, topology, &BTreeSet::new(), &load, wanted);
+        let chosen = choose_group_members(group, topology, &load, wanted);
         if chosen.len() < wanted {
             return None;
         }
@@ -125,44 +125,6 @@ pub(super) fn urgent_step(leadership: &Leadership, retired: &BTreeSet<MemberId>)
         let voters = leadership.changes_to.clone()?;
         (!active(Mutant::HalfChangedVotersLeft)).then_some(Step::Finish(voters))
     })
-}
-
-/// The next step below feature level 3 of `group`, which is led here and of which these members are
-/// `retired`.
-pub(super) fn next_step(
-    group: GroupId,
-    leadership: &Leadership,
-    retired: &BTreeSet<MemberId>,
-    topology: &Topology,
-    table: &ShardTable,
-    most: usize,
-) -> Step {
-    let is_up = |node: NodeId| {
-        let mut nodes = topology.nodes.iter();
-        nodes.any(|record| record.node == node && record.state == NodeState::Up)
-    };
-    if let Some(step) = urgent_step(leadership, retired) {
-        return step;
-    }
-    let wanted = replicas_wanted(pages_nodes(topology), most);
-    let learner = leadership
-        .members
-        .iter()
-        .find(|known| !leadership.voters.contains(&known.member) && is_up(known.node));
-    if let Some(learner) = learner {
-        let mut voters = leadership.voters.clone();
-        voters.push(learner.member);
-        return Step::Promote(voters);
-    }
-    if leadership.voters.len() < wanted {
-        let present = leadership.members.iter().map(|known| known.node).collect();
-        let load = load_of(table);
-        let chosen = choose_group_members(group, topology, &present, &load, 1);
-        if let Some((node, store)) = chosen.first() {
-            return Step::Add(*node, *store);
-        }
-    }
-    record_step(group, leadership, table).unwrap_or(Step::Rest)
 }
 
 /// Brings the root's table up to date, if it lists the group with other voters.
@@ -283,35 +245,6 @@ mod tests {
     }
 
     #[test]
-    fn a_group_grows_one_member_at_a_time_and_tells_the_root() {
-        let nodes = topology(3);
-        let table = table(&nodes, &[1]);
-        let none = BTreeSet::new();
-        let mut leadership = Leadership {
-            members: members(&nodes, &[1]),
-            voters: vec![members(&nodes, &[1])[0].member],
-            is_leader: true,
-            ..Leadership::default()
-        };
-        let step = next_step(ROOT_GROUP, &leadership, &none, &nodes, &table, 3);
-        assert!(matches!(step, Step::Add(NodeId(2 | 3), _)), "{step:?}");
-
-        // It was added as a learner, and the leader changed before it became a voter.
-        leadership.members = members(&nodes, &[1, 2]);
-        let step = next_step(ROOT_GROUP, &leadership, &none, &nodes, &table, 3);
-        let voters: Vec<MemberId> = leadership.members.iter().map(|m| m.member).collect();
-        assert_eq!(step, Step::Promote(voters));
-
-        leadership.members = members(&nodes, &[1, 2, 3]);
-        leadership.voters = leadership.members.iter().map(|m| m.member).collect();
-        let step = next_step(ROOT_GROUP, &leadership, &none, &nodes, &table, 3);
-        assert!(matches!(step, Step::Record(_)), "{step:?}");
-        let table = super::tests::table(&nodes, &[1, 2, 3]);
-        let step = next_step(ROOT_GROUP, &leadership, &none, &nodes, &table, 3);
-        assert_eq!(step, Step::Rest);
-    }
-
-    #[test]
     fn a_change_that_a_former_leader_left_half_done_is_finished() {
         let nodes = topology(3);
         let all = members(&nodes, &[1, 2, 3]);
@@ -323,17 +256,15 @@ mod tests {
             is_leader: true,
             ..Leadership::default()
         };
-        let table = table(&nodes, &[1, 2, 3]);
-        let step = |retired| next_step(ROOT_GROUP, &leadership, &retired, &nodes, &table, 3);
+        let step = |retired| urgent_step(&leadership, &retired).unwrap();
         assert_eq!(step(BTreeSet::new()), Step::Finish(ids.clone()));
         // By that the change ends, too.
         assert_eq!(step([ids[2]].into()), Step::Remove(ids[..2].to_vec()));
     }
 
     #[test]
-    fn a_learner_whose_node_is_down_is_recorded_only_when_it_votes() {
-        let mut nodes = topology(3);
-        nodes.nodes[2].state = NodeState::Down;
+    fn a_learner_is_recorded_only_when_it_votes() {
+        let nodes = topology(3);
         let table = table(&nodes, &[1]);
         let members = members(&nodes, &[1, 2, 3]);
         let leadership = Leadership {
@@ -342,9 +273,8 @@ mod tests {
             is_leader: true,
             ..Leadership::default()
         };
-        let none = BTreeSet::new();
-        let step = next_step(ROOT_GROUP, &leadership, &none, &nodes, &table, 3);
-        let Step::Record(record) = step else {
+        let step = record_step(ROOT_GROUP, &leadership, &table);
+        let Some(Step::Record(record)) = step else {
             panic!("{step:?}");
         };
         assert_eq!(record.members, members[..2]);
@@ -370,9 +300,8 @@ mod tests {
     }
 
     #[test]
-    fn a_retired_member_goes_first_and_its_node_joins_anew() {
+    fn a_retired_member_goes_first_whether_it_votes_or_not() {
         let nodes = topology(3);
-        let table = table(&nodes, &[1, 2, 3]);
         let all = members(&nodes, &[1, 2, 3]);
         let ids: Vec<MemberId> = all.iter().map(|member| member.member).collect();
         let mut leadership = Leadership {
@@ -382,18 +311,17 @@ mod tests {
             ..Leadership::default()
         };
         let retired = BTreeSet::from([ids[2]]);
-        let step = next_step(ROOT_GROUP, &leadership, &retired, &nodes, &table, 3);
+        let step = urgent_step(&leadership, &retired).unwrap();
         assert_eq!(step, Step::Remove(ids[..2].to_vec()));
         leadership.voters.truncate(2);
         leadership.members.truncate(2);
-        let step = next_step(ROOT_GROUP, &leadership, &retired, &nodes, &table, 3);
-        assert_eq!(step, Step::Add(NodeId(3), StoreId(30)));
+        assert_eq!(urgent_step(&leadership, &retired), None);
 
         // It was damaged again before it became a voter.
         let again = member(&nodes, NodeId(3), StoreId(30), ReplicaNumber(4));
         let retired = BTreeSet::from([again.member]);
         leadership.members.push(again.clone());
-        let step = next_step(ROOT_GROUP, &leadership, &retired, &nodes, &table, 3);
+        let step = urgent_step(&leadership, &retired).unwrap();
         assert_eq!(step, Step::RemoveLearner(again.member));
     }
 
@@ -410,7 +338,6 @@ mod tests {
     #[test]
     fn nobody_is_let_go_by_less_than_a_majority() {
         let nodes = topology(3);
-        let table = table(&nodes, &[1, 2]);
         let all = members(&nodes, &[1, 2]);
         let ids: Vec<MemberId> = all.iter().map(|member| member.member).collect();
         let leadership = Leadership {
@@ -420,7 +347,7 @@ mod tests {
             ..Leadership::default()
         };
         let retired = BTreeSet::from([ids[1]]);
-        let step = next_step(ROOT_GROUP, &leadership, &retired, &nodes, &table, 3);
+        let step = urgent_step(&leadership, &retired).unwrap();
         assert_eq!(step, Step::Rest);
     }
 }

@@ -3,7 +3,6 @@
 //!
 //! Invariants: a store gets at most one hint a round from each shard; an idle shard sends none; a
 //! lost hint only delays a store until its next poll.
-//! Does not: send hints below feature level 3, where stores poll every second.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,7 +36,7 @@ impl Drivers {
         while let Some((replica, _)) = self.leading(group) {
             let round = self.env.sleep(self.config.round);
             let cluster = self.client.directory().view();
-            if cluster.state.can_heal() && replica.applied_index() != unannounced.index {
+            if replica.applied_index() != unannounced.index {
                 unannounced.read(&replica, &cluster).await;
             }
             join(self.send_hints(group, &cluster, &mut unannounced), round).await;

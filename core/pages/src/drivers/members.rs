@@ -122,7 +122,7 @@ impl Drivers {
     /// Brings the directory up to date where the root is led: its own replica knows best.
     async fn learn_from_root(&self) {
         let directory = self.client.directory();
-        if let Some((replica, _)) = self.leading_root()
+        if let Some((replica, _)) = self.leading(ROOT_GROUP)
             && self.learned.load(Ordering::SeqCst) != replica.applied_index()
         {
             let index = replica.applied_index();
@@ -166,8 +166,14 @@ impl Drivers {
         memory.avoided.retain(|_, until| now < *until);
         let avoided = memory.avoided.keys().copied().collect();
         let is_settled = memory.is_settled(plan.leaders.get(&group).copied(), now);
-        // Asking who is in sync wakes the group, so first assume that all are whose nodes are up.
         let view = plan.hosts.view();
+        if !view.state.is_migrated() {
+            // The view lacks the nodes' health, or is still empty: no voter is chosen by it.
+            let step = growth::urgent_step(&leadership, &retired)
+                .or_else(|| growth::record_step(group, &leadership, &table));
+            return self.take(replica, step.unwrap_or(Step::Rest), memory).await;
+        }
+        // Asking who is in sync wakes the group, so first assume that all are whose nodes are up.
         let is_up = |one: &&GroupMember| {
             let liveness = view.node_liveness(one.node);
             matches!(liveness, Liveness::Up | Liveness::Unknown) || one.member == replica.member()
@@ -182,48 +188,18 @@ impl Drivers {
             table: &table,
             plan: &plan,
         };
-        let mut step = self.decide(&hoped);
+        let mut step = hoped.decide();
         if step == Step::Rest {
-            if view.state.can_heal() && is_settled {
+            if is_settled {
                 self.balance(replica, &hoped).await;
             }
             return false;
         }
         if growth::urgent_step(&leadership, &retired).is_none() {
             let in_sync = &replica.in_sync(hoped.in_sync.clone(), SYNC_TIMEOUT).await;
-            step = self.decide(&Situation { in_sync, ..hoped });
+            step = Situation { in_sync, ..hoped }.decide();
         }
         replica.leadership() == leadership && self.take(replica, step, memory).await
-    }
-
-    fn decide(&self, situation: &Situation<'_>) -> Step {
-        let view = situation.plan.hosts.view();
-        let Situation {
-            group,
-            leadership,
-            retired,
-            table,
-            ..
-        } = *situation;
-        if view.state.can_heal() {
-            return match situation.next_step() {
-                Step::Rest if leadership.changes_to.is_none() => {
-                    situation.relief().map_or(Step::Rest, Step::Transfer)
-                }
-                step => step,
-            };
-        }
-        let most = self.config.replicas;
-        match growth::next_step(group, leadership, retired, &view.topology, table, most) {
-            Step::Promote(voters)
-                if !voters
-                    .last()
-                    .is_some_and(|new| situation.in_sync.contains(new)) =>
-            {
-                Step::Rest
-            }
-            step => step,
-        }
     }
 
     async fn take(&self, replica: &Arc<dyn GroupReplica>, step: Step, memory: &mut Memory) -> bool {

@@ -1,18 +1,18 @@
 //! The leaders' duties: loops that run on every node with a replica, and act only for the groups
 //! that are led here.
 //!
-//! `leases` and `health` decide when time is up; `growth` and `voters` decide who joins and
+//! `leases` and `verdicts` decide when time is up; `growth` and `voters` decide who joins and
 //! leaves a group, `leaders` who leads it, and `members` acts on them; `departures` frees removed
 //! replicas; `auto_split` picks the shard to split;
 //! `drain` records what is left on draining nodes; `split` makes two shards of one;
 //! `reconcile` restores the placement of containers; `history` pushes prunes and reverts;
 //! `dedup` delivers unpins and hooks, and `recall` recalls pins;
-//! `verdicts` takes over from `health` at feature level 3;
 //! `root` and `shard` are the loops. `rejoin` alone runs for members that are retired.
 //!
 //! Invariants: whatever a driver proposes is conditional, so a leader of the past does no harm;
 //! each round is bounded, and a group that does not answer holds up no other: the duties towards a
-//! group run in a task of its own.
+//! group run in a task of its own; until the cluster is migrated, only the duties that the migration
+//! needs find a group to lead: opening shards, ending a split, and keeping each group's majority.
 //! Does not: keep anything that must survive the leader.
 
 mod auto_split;
@@ -20,7 +20,6 @@ mod dedup;
 mod departures;
 mod drain;
 mod growth;
-mod health;
 mod hints;
 mod history;
 mod leaders;
@@ -103,45 +102,49 @@ impl Drivers {
             shared: Arc::default(),
         };
         env.spawn("pages-leases", drivers.clone().leases());
-        env.spawn("pages-health", drivers.clone().health());
         env.spawn("pages-verdicts", drivers.clone().verdicts());
         env.spawn("pages-root-work", drivers.clone().root_work());
         env.spawn("pages-drain", drivers.clone().draining());
         env.spawn("pages-split", drivers.clone().splitting());
         let shards = drivers.clone();
         env.spawn("pages-shard-work", async move {
-            let is_shard = |group| group != ROOT_GROUP;
-            shards.each_group(is_shard, Self::shard_work).await;
+            shards.each_shard(Self::shard_work).await;
         });
         let shards = drivers.clone();
         env.spawn("pages-reconcile", async move {
-            let is_shard = |group| group != ROOT_GROUP;
-            shards.each_group(is_shard, Self::reconcile).await;
+            shards.each_shard(Self::reconcile).await;
         });
         let shards = drivers.clone();
         env.spawn("pages-recall", async move {
-            let is_shard = |group| group != ROOT_GROUP;
-            shards.each_group(is_shard, Self::recall_pins).await;
+            shards.each_shard(Self::recall_pins).await;
         });
         env.spawn("pages-policies", drivers.clone().fetch_policies());
         let hinting = drivers.clone();
         env.spawn("pages-hints", async move {
-            let is_shard = |group| group != ROOT_GROUP;
-            hinting.each_group(is_shard, Self::hints).await;
+            hinting.each_shard(Self::hints).await;
         });
         env.spawn("pages-rejoin", drivers.clone().rejoin());
         env.spawn("pages-departures", drivers.clone().departures());
         env.spawn("pages-auto-split", drivers.clone().auto_split());
         env.spawn("pages-members", async move {
-            drivers.each_group(|_| true, Self::members).await;
+            drivers.each_group(|_, _| true, Self::members).await;
         });
+    }
+
+    /// As [`Drivers::each_group`], for the shards of a migrated cluster.
+    async fn each_shard<W>(self, duty: impl Fn(Self, GroupId) -> W)
+    where
+        W: Future<Output = ()> + Send + 'static,
+    {
+        let wanted = |drivers: &Self, group: GroupId| group != ROOT_GROUP && drivers.is_migrated();
+        self.each_group(wanted, duty).await;
     }
 
     /// Keeps `duty` running in a task of its own for each group that is led here. The duty ends
     /// when the group is led here no more; what it waits for then ends with the leadership.
     async fn each_group<W>(
         self,
-        wanted: impl Fn(GroupId) -> bool,
+        wanted: impl Fn(&Self, GroupId) -> bool,
         duty: impl Fn(Self, GroupId) -> W,
     ) where
         W: Future<Output = ()> + Send + 'static,
@@ -151,7 +154,10 @@ impl Drivers {
             self.env.sleep(self.config.round).await;
             running.retain(|_, running| running.load(Ordering::SeqCst));
             for group in self.replicas.groups() {
-                if !wanted(group) || running.contains_key(&group) || self.leading(group).is_none() {
+                if !wanted(&self, group)
+                    || running.contains_key(&group)
+                    || self.leading(group).is_none()
+                {
                     continue;
                 }
                 let flag = Arc::new(AtomicBool::new(true));
@@ -172,8 +178,15 @@ impl Drivers {
         leadership.is_leader.then_some((replica, leadership.term))
     }
 
+    /// As [`Drivers::leading`] for the root, once the cluster is migrated.
     fn leading_root(&self) -> Option<(Arc<dyn GroupReplica>, u64)> {
-        self.leading(ROOT_GROUP)
+        self.leading(ROOT_GROUP).filter(|_| self.is_migrated())
+    }
+
+    /// False also while the directory has not learned the cluster's state, so no duty acts on an
+    /// empty view. A level never falls.
+    fn is_migrated(&self) -> bool {
+        self.client.directory().view().state.is_migrated()
     }
 
     /// Asks a group that is led here.

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use hedgerow_env::{Backoff, GroupId, Instant, StoreId};
 use hedgerow_protocol::{
-    DEDUP_ITEMS_MAX, DedupCommand, LEVEL_COMPRESSED_GRAINS, Recall, ShardCommand, ShardRequest,
-    rewritten_live_percent,
+    DEDUP_ITEMS_MAX, DedupCommand, Recall, ShardCommand, ShardRequest, rewritten_live_percent,
 };
 
 use super::Drivers;
@@ -54,7 +53,7 @@ impl Drivers {
             let present = thresholds.values().copied().max().unwrap_or(0);
             let is_fuller = present > std::mem::replace(&mut highest, present);
             let has_changed = searched_at != Some(applied) && self.env.now() >= due;
-            if state.feature_level < LEVEL_COMPRESSED_GRAINS || !is_fuller && !has_changed {
+            if !is_fuller && !has_changed {
                 continue;
             }
             let searched = self.search(group, thresholds).await;

@@ -12,8 +12,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_env::{GroupId, Instant, StoreId, VirtualDiskId, event};
 use hedgerow_protocol::{
-    ClusterView, DiskEntries, Extensions, LEVEL_GUARDS, LEVEL_SNAPSHOTS, ReplicationReport,
-    ShardCommand, TierSettings,
+    ClusterView, DiskEntries, Extensions, ReplicationReport, ShardCommand, TierSettings,
 };
 
 use super::Drivers;
@@ -73,7 +72,6 @@ struct Reconciler {
     horizon: Horizon,
     /// Whether the view and the policies were fetched in this term.
     is_synced: bool,
-    synced_at: Instant,
     root_retry_at: Instant,
     /// Members that a linearizable view did not list.
     vanished: BTreeSet<StoreId>,
@@ -148,7 +146,6 @@ impl Reconciler {
             stuck_fills: StuckFills::default(),
             horizon: Horizon::default(),
             is_synced: false,
-            synced_at: Instant::default(),
             root_retry_at: Instant::default(),
             vanished: BTreeSet::new(),
             deleted: BTreeSet::new(),
@@ -187,7 +184,7 @@ impl Reconciler {
                 .send((!walk.is_receiving).then(|| Arc::clone(&report)))
                 .ok();
         }
-        let mut commands = self.admit(&view, std::mem::take(&mut walk.queue)).await;
+        let mut commands = self.admit(std::mem::take(&mut walk.queue)).await;
         commands.extend(self.forgettable(&view, &walk).await);
         let deadline = env.now() + PROPOSING_TIME.max(took);
         for some in commands.chunks(PROPOSAL_COMMANDS) {
@@ -209,12 +206,10 @@ impl Reconciler {
 
     /// The commands of `queue`, without those that delete a copy for that of a silent store. A view shows a
     /// dead node as up for some seconds.
-    async fn admit(&mut self, view: &ClusterView, mut queue: Queue) -> Vec<ShardCommand> {
+    async fn admit(&mut self, mut queue: Queue) -> Vec<ShardCommand> {
         let removals = std::mem::take(&mut queue.removals);
         let mut commands = queue.admit();
-        // Older stores do not know the request.
-        let stores = removals.values().flatten();
-        let stores = BTreeSet::from_iter(stores.copied().filter(|_| view.state.can_heal()));
+        let stores = BTreeSet::from_iter(removals.values().flatten().copied());
         let (client, group) = (&self.drivers.client, self.group);
         let probe = |store| async move {
             let has_answered = client.hint(group, store, PROBE_TIMEOUT).await;
@@ -236,13 +231,11 @@ impl Reconciler {
 
     fn inputs(&mut self, view: &ClusterView, policies: &Policies) -> Inputs {
         let stores = Stores::of(view).with_vanished(&self.vanished);
-        let moves_copies = view.state.can_heal();
         let cluster = Cluster {
             balance: self.fill_levels.observe(self.drivers.env.now(), &stores),
             stores,
             has_current_rules: self.is_synced && policies.is_current(&view.state),
-            moves_copies,
-            rebalances: moves_copies && view.state.settings.settings.rebalance,
+            rebalances: view.state.settings.settings.rebalance,
             is_held: view.state.settings.settings.is_held(),
         };
         Inputs {
@@ -273,8 +266,9 @@ impl Reconciler {
     async fn informed_walk(&mut self, is_reporting: bool) -> Option<(ClusterView, Walk)> {
         let mut view = self.drivers.client.directory().view();
         let mut walk = self.walk(&view, is_reporting).await?;
-        let is_stale = self.needs_root(&view, &walk) || is_reporting && self.may_miss_clones(&view);
-        if is_stale && let Some(fetched) = self.sync(&walk).await {
+        if self.needs_root(&view, &walk)
+            && let Some(fetched) = self.sync(&walk).await
+        {
             // The policies are current for this view, even if the root keeps changing them.
             view = fetched;
             walk = self.walk(&view, is_reporting).await?;
@@ -296,12 +290,6 @@ impl Reconciler {
         !is_current && !walk.disks.is_empty()
             || !walk.unknown_stores.is_empty()
             || !walk.unknown_disks.is_subset(&self.deleted)
-    }
-
-    /// Below feature level 11 the policy index does not rise when a clone comes or goes.
-    fn may_miss_clones(&self, view: &ClusterView) -> bool {
-        (LEVEL_SNAPSHOTS..LEVEL_GUARDS).contains(&view.state.feature_level)
-            && self.drivers.env.now().since(self.synced_at) >= SETTLED_PAUSE
     }
 
     async fn fetch_view(&mut self) -> Option<ClusterView> {
@@ -327,7 +315,6 @@ impl Reconciler {
         if cache.refreshes.ask(()).await.is_some() {
             self.deleted.clone_from(&walk.unknown_disks);
             self.is_synced = true;
-            self.synced_at = self.drivers.env.now();
         }
         Some(view)
     }

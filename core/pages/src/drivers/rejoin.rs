@@ -5,7 +5,7 @@
 //! gone. The leader is asked again later even so: a change that was under way may have made a
 //! member of it after all. A successor takes the place of its predecessor's registration, perhaps before
 //! any leader has heard of that one: where it is left outside its group, it speaks for all lower numbers.
-//! Does not: decide who joins (`growth` does).
+//! Does not: decide who joins (`voters` does).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The duties of the root's leader: leases, verdicts, pending floors and drops, the first shards.
+//! The duties of the root's leader: leases, pending floors and drops, the first shards.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,14 +8,13 @@ use futures_util::future::{join, join_all};
 use hedgerow_env::{GroupId, Knob, NodeId, Phase, VirtualDiskId, event};
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
-    DiskRecord, GroupBody, GroupRecord, LEVEL_HEALING, MemberId, NodeReply, NodeRequest,
-    PendingShardWork, ROOT_GROUP, RootAnswer, RootCommand, RootQuery, RootRequest, ShardCommand,
-    ShardOutcome, ShardRefusal, ShardRequest, ShardTable, Topology,
+    DiskRecord, GroupBody, GroupRecord, MemberId, NodeReply, NodeRequest, PendingShardWork,
+    ROOT_GROUP, RootAnswer, RootCommand, RootQuery, RootRequest, ShardCommand, ShardOutcome,
+    ShardRefusal, ShardRequest, ShardTable, Topology,
 };
 
 use super::Drivers;
 use super::growth::plan_shards;
-use super::health::HealthWatch;
 use super::history::Lanes;
 use super::leases::LeaseWatch;
 use crate::replica::GroupReplica;
@@ -26,10 +25,6 @@ use crate::service::read_local;
 
 /// Leases are looked at this often; it adds to the wait and never shortens it.
 const LEASE_ROUND: Duration = Duration::from_millis(250);
-/// Nodes probed at once.
-const PROBES: usize = 64;
-/// A probe is answered from memory.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(900);
 /// One command to a shard; a shard that does not answer is tried again in the next round.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Starting a replica makes files and syncs them.
@@ -116,55 +111,6 @@ impl Drivers {
         }
     }
 
-    /// Probes every node, and tells the root who is up or down, until feature level 3 brings
-    /// watching by peers.
-    pub(super) async fn health(self) {
-        let mut watch = HealthWatch::default();
-        let (mut kept, mut kept_level) = (None, None);
-        loop {
-            self.env.sleep(self.config.round).await;
-            let Some((replica, term)) = self.leading_root() else {
-                continue;
-            };
-            let level = self.kept_answer(&replica, RootQuery::FeatureLevel, &mut kept_level);
-            if let Some(RootAnswer::FeatureLevel(LEVEL_HEALING..)) = level.await {
-                return;
-            }
-            let answer = self.kept_answer(&replica, RootQuery::Topology, &mut kept);
-            let Some(RootAnswer::Topology(topology)) = answer.await else {
-                continue;
-            };
-            let from = self.own_node(&replica);
-            let mut answered = Vec::new();
-            for nodes in topology.nodes.chunks(PROBES) {
-                let probes = nodes.iter().map(|node| {
-                    let peer = Peer::new(node.address.clone(), node.node);
-                    self.probe(peer, node.node, from)
-                });
-                answered.extend(join_all(probes).await.into_iter().flatten());
-            }
-            let now = self.env.now();
-            let verdicts = watch.judge(
-                now,
-                term,
-                &topology.nodes,
-                &answered,
-                self.config.down_after,
-            );
-            let commands = verdicts.into_iter().map(|verdict| {
-                let node = verdict.node;
-                event!(self.env, Info, "pages", "{node} is {:?}", verdict.state);
-                RootCommand::JudgeNode {
-                    node,
-                    seen: verdict.seen,
-                    state: verdict.state,
-                    reason: verdict.reason,
-                }
-            });
-            self.propose_root(commands.collect()).await;
-        }
-    }
-
     pub(super) fn own_node(&self, replica: &Arc<dyn GroupReplica>) -> NodeId {
         let own = replica.member();
         let members = replica.leadership().members;
@@ -172,16 +118,8 @@ impl Drivers {
         own.map(|member| member.node).unwrap_or_default()
     }
 
-    async fn probe(&self, peer: Peer, node: NodeId, from: NodeId) -> Option<NodeId> {
-        let request = NodeRequest::Heartbeat { from };
-        let reply = self
-            .client
-            .node_request(&peer, &request, PROBE_TIMEOUT)
-            .await;
-        (reply == Some(NodeReply::Alive)).then_some(node)
-    }
-
-    /// Floors, drops and the first shards; starts the tasks for prunes and reverts.
+    /// Opens the shards. In a migrated cluster it also applies floors and drops, and starts the tasks
+    /// for prunes and reverts.
     pub(super) async fn root_work(self) {
         // The shards that were seen alive and at the root's level, under this term and level.
         let mut alive = ((0, 0), BTreeSet::new());
@@ -191,7 +129,7 @@ impl Drivers {
         loop {
             let asked = self.service.history_asked();
             self.env.timeout(self.config.round / 2, asked).await.ok();
-            let Some((replica, term)) = self.leading_root() else {
+            let Some((replica, term)) = self.leading(ROOT_GROUP) else {
                 continue;
             };
             let now = (term, replica.applied_index());
@@ -209,11 +147,17 @@ impl Drivers {
                 }
             };
             let mut rests = wanted.is_empty();
-            self.start_lanes(wanted, &mut lanes);
+            let is_migrated = self.is_migrated();
+            if is_migrated {
+                self.start_lanes(wanted, &mut lanes);
+            }
             if alive.0 != (term, level) {
                 alive = ((term, level), BTreeSet::new());
             }
             rests &= self.shards(&replica, level, &mut alive.1).await;
+            if !is_migrated {
+                continue;
+            }
             let floors = self.root_answer(&replica, RootQuery::PendingFloors).await;
             rests &= floors == Some(RootAnswer::Pending(Vec::new()));
             if let Some(RootAnswer::Pending(work)) = floors {
@@ -353,7 +297,7 @@ impl Drivers {
     /// have made one while the cluster was upgraded.
     async fn raise_level(&self, group: GroupId, feature_level: u16) -> bool {
         let command = ShardCommand::Finalise { feature_level };
-        feature_level == 1 || self.shard_command(group, command).await == Some(ShardOutcome::Done)
+        self.shard_command(group, command).await == Some(ShardOutcome::Done)
     }
 
     /// Answers the shard when it answers; else has its members started, and one of them begin the

@@ -20,10 +20,10 @@ use hedgerow_net::{
 };
 use hedgerow_protocol::{
     Commit, CommitExtent, CommitTarget, DEFAULT_CONTAINER_BYTES, Grant, GroupRecord, HBlockReply,
-    Layout, Location, MemberState, NodeRecord, NodeReply, NodeRequest, NodeState, PlacementMember,
-    Policy, ProxySession, ROOT_GROUP, Residence, Roles, RootAnswer, RootCommand, RootOutcome,
-    RootQuery, SERVICE_GROUP, SERVICE_HBLOCK, SERVICE_NODE, ShardCommand, ShardOutcome,
-    ShardRefusal, StoreRecord, decode, digest, encode,
+    Layout, Location, MemberState, NodeRecord, NodeReply, NodeRequest, NodeState,
+    OLDEST_SERVING_LEVEL, PlacementMember, Policy, ProxySession, ROOT_GROUP, Residence, Roles,
+    RootAnswer, RootCommand, RootOutcome, RootQuery, SERVICE_GROUP, SERVICE_HBLOCK, SERVICE_NODE,
+    ShardCommand, ShardOutcome, ShardRefusal, StoreRecord, decode, digest, encode,
 };
 
 use super::{DriverConfig, Drivers};
@@ -66,7 +66,6 @@ impl Service for NodeService {
                     .add(FakeReplica::new(&self.env, group, ADDRESS));
                 NodeReply::Started
             }
-            Ok(NodeRequest::Heartbeat { .. }) => NodeReply::Alive,
             other => NodeReply::Refused(format!("{other:?}")),
         };
         Box::pin(async move { Ok(Message::new(encode(&reply), Bytes::new())) })
@@ -113,8 +112,12 @@ fn record(id: u64) -> NodeRecord {
 }
 
 impl Cluster {
-    /// A cluster of one node, whose root was just initialised.
     async fn start() -> Self {
+        Self::start_at(OLDEST_SERVING_LEVEL).await
+    }
+
+    /// A cluster of one node, whose root was just initialised.
+    async fn start_at(feature_level: u16) -> Self {
         let env = MemoryNetwork::new(3).env();
         let identity = Identity {
             cluster: Some(ClusterId(1)),
@@ -165,6 +168,7 @@ impl Cluster {
             members: vec![only_member(ADDRESS)],
         });
         assert_eq!(done.await, RootOutcome::Done);
+        cluster.root(RootCommand::Finalise { feature_level }).await;
         cluster
     }
 
@@ -306,7 +310,7 @@ async fn shards_come_up_by_themselves_after_bootstrap() {
 
 #[tokio::test(start_paused = true)]
 async fn shards_are_raised_to_the_level_of_the_root() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_at(1).await;
     cluster.seconds(4).await;
     let levels = || async {
         let mut levels = Vec::new();
@@ -445,26 +449,29 @@ async fn a_group_without_a_quorum_holds_up_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_does_not_answer_is_down_after_a_while() {
-    let cluster = Cluster::start().await;
-    let join = RootCommand::JoinAtStart {
-        record: record(2),
-        start: 1,
+async fn a_cluster_that_is_not_migrated_opens_its_shards_and_leaves_other_work_for_later() {
+    let cluster = Cluster::start_at(1).await;
+    cluster.seconds(4).await;
+    let (grant, container, group) = cluster.attached().await;
+    cluster.overwritten(&grant, container).await;
+    let entries = || {
+        let replicas = cluster.replicas.0.lock().unwrap();
+        [ROOT_GROUP, group].map(|group| replicas[&group].entries.load(Ordering::SeqCst))
     };
-    cluster.root(join).await;
-    cluster.seconds(3).await;
-    let states = |answer| {
-        let RootAnswer::Topology(topology) = answer else {
-            panic!("the topology was asked for");
-        };
-        let nodes = topology.nodes.into_iter();
-        nodes.map(|node| node.state).collect::<Vec<NodeState>>()
-    };
-    let early = states(cluster.ask(RootQuery::Topology).await);
-    assert_eq!(early, [NodeState::Up, NodeState::Up]);
-    cluster.seconds(6).await;
-    let late = states(cluster.ask(RootQuery::Topology).await);
-    assert_eq!(late, [NodeState::Up, NodeState::Down]);
+    let before = entries();
+    cluster.seconds(20).await;
+    assert_eq!(entries(), before, "no lease ends, and no blob is collected");
+
+    let feature_level = OLDEST_SERVING_LEVEL;
+    cluster.root(RootCommand::Finalise { feature_level }).await;
+    cluster.seconds(12).await;
+    let fence = Cluster::fence(&grant, container);
+    let current = Generation(grant.disk.generation.0 + 1);
+    let refusal = ShardRefusal::StaleGeneration { current };
+    assert_eq!(
+        cluster.shard(group, fence).await,
+        ShardOutcome::Refused(refusal)
+    );
 }
 
 /// Afterwards the lease ends: the new shard gets the floor, too.

@@ -1,5 +1,5 @@
-//! The next membership step of a group from feature level 3 on: replacing voters, and moving them for
-//! spread and balance. Pure.
+//! The next membership step of a group: replacing voters, and moving them for spread and balance.
+//! Pure.
 //!
 //! A replacement and a move are the same steps: add a learner, promote it once it is in sync, record
 //! the voters, remove the voter that is one too many. A dead voter goes with the promotion. The steps
@@ -38,7 +38,17 @@ pub(super) struct Situation<'a> {
 }
 
 impl Situation<'_> {
-    pub(super) fn next_step(&self) -> Step {
+    /// The next membership step, or else the transfer of leadership off an unfit node.
+    pub(super) fn decide(&self) -> Step {
+        match self.next_step() {
+            Step::Rest if self.leadership.changes_to.is_none() => {
+                self.relief().map_or(Step::Rest, Step::Transfer)
+            }
+            step => step,
+        }
+    }
+
+    fn next_step(&self) -> Step {
         if let Some(step) = growth::urgent_step(self.leadership, self.retired) {
             return step;
         }

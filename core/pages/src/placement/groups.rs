@@ -1,6 +1,6 @@
 //! Which nodes hold the replicas of a Raft group: spread by data centre and rack, evenly.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use hedgerow_env::{GroupId, NodeId, StoreId};
 use hedgerow_protocol::{NodeRecord, NodeState, Roles, Topology};
@@ -34,23 +34,17 @@ fn hosts(topology: &Topology) -> Vec<(&NodeRecord, StoreId)> {
         .collect()
 }
 
-/// Up to `wanted` further nodes for `group`, beside those that hold it already: less used data
-/// centres first, then racks, then nodes with fewer replicas in `load`, then by a hash.
+/// Up to `wanted` nodes for a new `group`: less used data centres first, then racks, then nodes with
+/// fewer replicas in `load`, then by a hash.
 #[must_use]
 pub fn choose_group_members(
     group: GroupId,
     topology: &Topology,
-    present: &BTreeSet<NodeId>,
     load: &BTreeMap<NodeId, usize>,
     wanted: usize,
 ) -> Vec<(NodeId, StoreId)> {
-    let mut chosen: Vec<&NodeRecord> = topology
-        .nodes
-        .iter()
-        .filter(|node| present.contains(&node.node))
-        .collect();
+    let mut chosen = Vec::<&NodeRecord>::new();
     let mut pool = hosts(topology);
-    pool.retain(|(node, _)| !present.contains(&node.node));
     let mut picked = Vec::new();
     while picked.len() < wanted {
         let best = pool.iter().enumerate().min_by_key(|(_, (node, _))| {
@@ -113,14 +107,13 @@ mod tests {
                 node(5, "b", "r1"),
             ],
         };
-        let present = BTreeSet::from([NodeId(1)]);
-        let load = BTreeMap::from([(NodeId(4), 3), (NodeId(5), 1)]);
-        let chosen = choose_group_members(GroupId(1), &topology, &present, &load, 2);
+        let load = [(2, 1), (3, 2), (4, 3), (5, 1)].map(|(id, count)| (NodeId(id), count));
+        let chosen = choose_group_members(GroupId(1), &topology, &load.into(), 3);
         let nodes: Vec<u64> = chosen.iter().map(|(node, _)| node.0).collect();
         assert_eq!(
             nodes,
-            vec![5, 3],
-            "another centre and idle, then another rack"
+            vec![1, 5, 3],
+            "an idle node, another centre, another rack"
         );
     }
 

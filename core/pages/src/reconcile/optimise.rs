@@ -140,8 +140,7 @@ impl<'a> Draft<'a> {
                 members.any(|other| other.store == store.id && other.missing < member.missing)
             };
             let is_move = |store: &Store| {
-                self.cluster.moves_copies
-                    && self.is_up(&member)
+                self.is_up(&member)
                     && (self.suits_less(store, &member) || self.balances_less(store, &member))
             };
             let suitable = |store: &Store| {

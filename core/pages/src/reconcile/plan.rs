@@ -26,9 +26,7 @@ pub(crate) struct Cluster {
     /// Whether the rules are known to be the newest. Otherwise only failed and draining members
     /// are replaced: older rules could undo what the former leader did by newer ones.
     pub(crate) has_current_rules: bool,
-    /// Whether copies move to suit the policy better: from feature level 3.
-    pub(crate) moves_copies: bool,
-    /// Whether they also move for balance.
+    /// Whether copies move for balance.
     pub(crate) rebalances: bool,
     /// Whether the cluster is held after a recovery, so that no data is converted.
     pub(crate) is_held: bool,
@@ -145,7 +143,7 @@ fn has_room(store: &Store) -> bool {
 /// The changes.
 impl<'a> Draft<'a> {
     fn may_move(&self) -> bool {
-        self.cluster.has_current_rules && self.cluster.moves_copies
+        self.cluster.has_current_rules
     }
 
     /// Whether it is an empty companion that is not asked for, or that has a member to replace.

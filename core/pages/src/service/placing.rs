@@ -68,10 +68,7 @@ impl Asked<'_> {
         let _deciding = self.front.reports.deciding();
         let view = self.service.0.directory.view();
         // Writes go on after a dead node was removed; the reconciler adds the other copies later.
-        let fewest = match view.state.can_heal() {
-            true => rules.policy.write_quorum(),
-            false => rules.policy.replication_factor,
-        };
+        let fewest = rules.policy.write_quorum();
         let stores = Stores::of(&view);
         let decided = if rules.is_tiered() {
             let now = self.service.0.env.now();

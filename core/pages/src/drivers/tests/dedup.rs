@@ -1,8 +1,8 @@
 //! The leaders' work for deduplication, between two shards.
 
 use hedgerow_protocol::{
-    DedupCommand, DomainId, Fingerprint, IndexBlob, LEVEL_SERVICES, Manifest, ManifestChunk,
-    ManifestUnit, PinBlobs, Reference, ReferenceCommit,
+    DedupCommand, DomainId, Fingerprint, IndexBlob, Manifest, ManifestChunk, ManifestUnit,
+    PinBlobs, Reference, ReferenceCommit,
 };
 
 use super::*;
@@ -82,9 +82,6 @@ fn commit(grant: &Grant, by: BlobName) -> Commit {
 async fn hooks_and_pins_are_settled_between_shards_and_go_with_their_disk() {
     let cluster = Cluster::start().await;
     cluster.seconds(4).await;
-    let feature_level = LEVEL_SERVICES;
-    cluster.root(RootCommand::Finalise { feature_level }).await;
-    cluster.seconds(2).await;
     let (grant, container, group) = cluster.attached().await;
     let sequence = Sequence(2);
     let blob = BlobName {

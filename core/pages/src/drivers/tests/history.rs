@@ -4,8 +4,8 @@ use std::sync::Mutex;
 
 use hedgerow_env::{VirtualDiskId, WallTime};
 use hedgerow_protocol::{
-    DiskOptions, HistoryCommand, HistoryOutcome, LEVEL_SNAPSHOTS, NewDisk, NewSnapshots,
-    ShardBatch, SnapshotAnswer, SnapshotCommand, SnapshotId, SnapshotOutcome, SnapshotQuery,
+    DiskOptions, HistoryCommand, HistoryOutcome, NewDisk, NewSnapshots, ShardBatch, SnapshotAnswer,
+    SnapshotCommand, SnapshotId, SnapshotOutcome, SnapshotQuery,
 };
 
 use super::reconciling::{holders, one_copy, place_on_lost_store, report};
@@ -73,11 +73,8 @@ impl Cluster {
         outcome
     }
 
-    /// Raises the level, and takes snapshots of a disk that is detached before and after.
+    /// Takes snapshots of a disk that is detached before and after.
     async fn snapshots(&self, disk: VirtualDiskId, count: u64) -> Vec<SnapshotId> {
-        let feature_level = LEVEL_SNAPSHOTS;
-        self.root(RootCommand::Finalise { feature_level }).await;
-        self.seconds(1).await;
         let (session, nonce) = (SESSION, 1);
         let attach = RootCommand::Attach {
             disk,
@@ -189,6 +186,9 @@ async fn a_revert_during_a_split_ends_in_the_new_shard_too() {
     let (group, epoch) = (GroupId(1), cluster.client.directory().table().epoch);
     let begun = cluster.root(RootCommand::SplitShard { group, epoch }).await;
     assert!(matches!(begun, RootOutcome::Splitting(_)), "{begun:?}");
+    // Work waits for the new shard only after the copy.
+    let group = GroupId(3);
+    cluster.root(RootCommand::SplitCopied { group }).await;
     cluster.revert(ids[0]).await;
     cluster.delete(ids[1]).await;
     let (prunes, reverts) = cluster.waiting().await;

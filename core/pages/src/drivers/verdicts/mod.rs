@@ -1,9 +1,9 @@
-//! The root leader's verdicts on nodes from feature level 3 on (`docs/protocol/watching.md`).
+//! The root leader's verdicts on nodes (`docs/protocol/watching.md`).
 //!
 //! `ballot` counts the watchers' reports, `stopwatch` measures time across leaders, and `judge`
 //! decides. This file is the loop.
 //!
-//! Does not: send a message to any node. Below level 3 the leader probes them all (`health`).
+//! Does not: send a message to any node.
 
 mod ballot;
 mod judge;
@@ -25,20 +25,16 @@ use judge::{Judge, Observed};
 /// Verdicts in one proposal: well below the limit of a request.
 const BATCH_VERDICTS: usize = 256;
 
-/// Reads what the judge needs; `None` below feature level 3.
-fn observe(state: &dyn View) -> Result<Option<Observed>, StateError> {
-    let cluster = query::cluster_state(state)?;
-    if !cluster.can_heal() {
-        return Ok(None);
-    }
+/// Reads what the judge needs.
+fn observe(state: &dyn View) -> Result<Observed, StateError> {
     let topology = query::topology(state)?;
-    Ok(Some(Observed {
+    Ok(Observed {
         histories: verdicts::histories(state, &topology.nodes)?,
         view: ClusterView {
             topology: Arc::new(topology),
-            state: Arc::new(cluster),
+            state: Arc::new(query::cluster_state(state)?),
         },
-    }))
+    })
 }
 
 impl Drivers {
@@ -46,7 +42,7 @@ impl Drivers {
     pub(super) async fn verdicts(self) {
         let mut judging: Option<(u64, Judge)> = None;
         // With the index that was applied before it was read.
-        let mut kept: Option<(u64, Option<Observed>)> = None;
+        let mut kept: Option<(u64, Observed)> = None;
         loop {
             self.env.sleep(self.config.round / 2).await;
             let reports = self.service.take_watch_reports();
@@ -60,7 +56,7 @@ impl Drivers {
                 let read = read.inspect_err(|why| event!(self.env, Warn, "pages", "root: {why}"));
                 kept = read.ok().map(|observed| (index, observed));
             }
-            let Some((_, Some(observed))) = &kept else {
+            let Some((_, observed)) = &kept else {
                 continue;
             };
             let (now, own) = (self.env.now(), self.own_node(&replica));

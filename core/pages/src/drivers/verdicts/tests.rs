@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hedgerow_env::{ClusterId, Instant, NodeId, StoreId};
 use hedgerow_protocol::{
-    ClusterView, Drain, Finding, GroupMember, LEVEL_HEALING, Liveness, NodeState, RootCommand,
-    RootOutcome, StoreCondition, StoresReport, Verdict, WatchReport,
+    ClusterView, Drain, Finding, GroupMember, Liveness, NodeState, OLDEST_SERVING_LEVEL,
+    RootCommand, RootOutcome, StoreCondition, StoresReport, Verdict, WatchReport,
 };
 
 use super::judge::Judge;
@@ -52,7 +52,7 @@ impl Cluster {
             nodes: (0..count).map(record).collect(),
             members: vec![GroupMember::default()],
         });
-        let feature_level = LEVEL_HEALING;
+        let feature_level = OLDEST_SERVING_LEVEL;
         cluster.run(RootCommand::Finalise { feature_level });
         cluster.seconds(3);
         cluster
@@ -69,7 +69,7 @@ impl Cluster {
     }
 
     fn view(&self) -> ClusterView {
-        observe(&self.state).unwrap().unwrap().view
+        observe(&self.state).unwrap().view
     }
 
     fn liveness(&self, node: u64) -> Liveness {
@@ -133,7 +133,7 @@ impl Cluster {
     /// One second passes; its verdicts are not applied yet.
     fn verdicts(&mut self) -> Vec<Verdict> {
         self.second += 1;
-        let observed = observe(&self.state).unwrap().unwrap();
+        let observed = observe(&self.state).unwrap();
         let ring = WatchRing::new(&observed.view);
         let mut reports = BTreeMap::<NodeId, Vec<_>>::new();
         for node in observed.view.topology.nodes.iter().map(|one| one.node) {

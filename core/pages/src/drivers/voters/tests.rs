@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use hedgerow_env::{GroupId, NodeId, Random, ReplicaNumber, StoreId};
 use hedgerow_protocol::{
-    ClusterState, ClusterView, GroupMember, GroupRecord, LEVEL_HEALING, Location, Maintenance,
-    MemberId, NodeRecord, NodeState, NodeStatus, Residence, Roles, ShardTable, StoreRecord,
-    Topology,
+    ClusterState, ClusterView, GroupMember, GroupRecord, Location, Maintenance, MemberId,
+    NodeRecord, NodeState, NodeStatus, Residence, Roles, ShardTable, StoreRecord, Topology,
 };
 
 use super::Situation;
@@ -131,7 +130,6 @@ impl Model {
         let view = ClusterView {
             topology: Arc::new(self.topology.clone()),
             state: Arc::new(ClusterState {
-                feature_level: LEVEL_HEALING,
                 nodes: self.statuses.values().cloned().collect(),
                 ..ClusterState::default()
             }),

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, ClusterId, Env, GroupId, Instant, StoreId};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, Service, ServiceId};
 use hedgerow_protocol::{
-    GroupMember, GroupRecord, Location, NodeRecord, NodeReply, NodeRequest, NodeState, ROOT_GROUP,
-    Residence, Roles, RootCommand, RootOutcome, SERVICE_GROUP, SERVICE_NODE, ShardTable,
-    StoreRecord, decode, encode,
+    GroupMember, GroupRecord, Location, NodeRecord, NodeReply, NodeRequest, NodeState,
+    OLDEST_SERVING_LEVEL, ROOT_GROUP, Residence, Roles, RootCommand, RootOutcome, SERVICE_GROUP,
+    SERVICE_NODE, ShardTable, StoreRecord, decode, encode,
 };
 
 use super::damage::{damage, records};
@@ -48,7 +48,6 @@ impl Service for NodeService {
         );
         Box::pin(async move {
             let reply = match decode::<NodeRequest>(&request.head).unwrap() {
-                NodeRequest::Heartbeat { .. } => NodeReply::Alive,
                 NodeRequest::Updates {
                     table,
                     topology,
@@ -166,8 +165,11 @@ pub(super) async fn founded(seed: u64) -> (Cluster, GroupRecord, Vec<GroupClient
         nodes: members.iter().map(record).collect(),
         members,
     };
-    let done = clients[0].root_command(command, 4 * TIMEOUT).await;
-    assert_eq!(done, Ok(RootOutcome::Done));
+    let feature_level = OLDEST_SERVING_LEVEL;
+    for command in [command, RootCommand::Finalise { feature_level }] {
+        let done = clients[0].root_command(command, 4 * TIMEOUT).await;
+        assert_eq!(done, Ok(RootOutcome::Done));
+    }
     until("three voters everywhere", || {
         [ROOT_GROUP, SHARD]
             .iter()

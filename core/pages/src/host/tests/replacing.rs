@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use hedgerow_env::{GroupId, StoreId};
 use hedgerow_net::GroupClient;
-use hedgerow_protocol::{
-    GroupRecord, LEVEL_HEALING, NodeState, ROOT_GROUP, RootCommand, RootOutcome,
-};
+use hedgerow_protocol::{NodeState, ROOT_GROUP, RootCommand, RootOutcome};
 
 use super::rejoin::{SHARD, TIMEOUT, founded, record, serve, until, voters};
 use super::world::{Cluster, Node};
@@ -16,14 +14,6 @@ const GROUPS: [GroupId; 2] = [ROOT_GROUP, SHARD];
 async fn command(client: &GroupClient, command: RootCommand) {
     let done = client.root_command(command, 4 * TIMEOUT).await;
     assert_eq!(done, Ok(RootOutcome::Done));
-}
-
-/// Three nodes at the level that heals.
-async fn healing(seed: u64) -> (Cluster, GroupRecord, Vec<GroupClient>) {
-    let (cluster, root, clients) = founded(seed).await;
-    let feature_level = LEVEL_HEALING;
-    command(&clients[0], RootCommand::Finalise { feature_level }).await;
-    (cluster, root, clients)
 }
 
 async fn set_state(client: &GroupClient, node: &Node, state: NodeState) {
@@ -58,7 +48,7 @@ async fn state_files(node: &Node) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_drained_while_down_frees_its_replicas_and_can_be_taken_in_again() {
-    let (mut cluster, root, clients) = healing(301).await;
+    let (mut cluster, root, clients) = founded(301).await;
     let client = &clients[0];
     let before = GROUPS.map(|group| voters(&cluster, group));
     set_state(client, &cluster.nodes[2], NodeState::Draining).await;

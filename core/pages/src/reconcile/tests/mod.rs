@@ -294,13 +294,12 @@ impl World {
     }
 
     fn walk(&mut self, is_exact: bool) -> Walk {
-        let (stores, moves_copies) = (self.stores(), self.state.can_heal());
+        let stores = self.stores();
         let cluster = Cluster {
             balance: self.fill_levels.observe(self.now, &stores),
             stores,
             has_current_rules: true,
-            moves_copies,
-            rebalances: moves_copies && self.state.settings.settings.rebalance,
+            rebalances: self.state.settings.settings.rebalance,
             is_held: self.state.settings.settings.is_held(),
         };
         let mut policies = Policies::default();

@@ -110,17 +110,15 @@ fn a_node_that_returns_copies_only_what_it_missed() {
 }
 
 #[test]
-fn a_replaced_disk_refills_on_three_nodes_from_level_3_on() {
-    for (level, copies) in [(2, 2), (3, 3)] {
-        let mut world = World::at_level(3, level);
-        world.place(1, 1);
-        world.pool(store(3)).failure = Some("gone".into());
-        world.record(3).stores.clear();
-        world.add_store(3, StoreId(31), Residence::Hdd);
-        world.settle();
-        assert_eq!(world.live_copies(), [copies], "level {level}");
-        assert_eq!(world.placement(0).has(StoreId(31)), level == 3);
-    }
+fn a_replaced_disk_refills_on_three_nodes() {
+    let mut world = World::new(3);
+    world.place(1, 1);
+    world.pool(store(3)).failure = Some("gone".into());
+    world.record(3).stores.clear();
+    world.add_store(3, StoreId(31), Residence::Hdd);
+    world.settle();
+    assert_eq!(world.live_copies(), [3]);
+    assert!(world.placement(0).has(StoreId(31)));
 }
 
 #[test]
