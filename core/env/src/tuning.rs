@@ -15,7 +15,7 @@ pub struct Tuning {
     pub memory_bytes: u64,
     /// Concurrent writes to one container share a blob and a map commit.
     pub batch_writes: bool,
-    /// A write is acknowledged before its map commit: from the write log, which needs feature level 17.
+    /// A write is acknowledged before its map commit: from the write log.
     pub parallel_commits: bool,
     /// Blobs of this size or more bypass the journal. `None`: all go through it.
     pub direct_blob_bytes: Option<u32>,

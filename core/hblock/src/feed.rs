@@ -21,7 +21,9 @@ use hedgerow_env::{Backoff, BlobName, Instant, PlacementEpoch, StoreId};
 pub struct FeedConfig {
     /// Pause between pulls while there is news: long enough that changes gather into batches.
     pub active_pause: Duration,
-    /// The pause doubles up to this while there is none, and further if the shard sends hints.
+    /// The pause doubles up to this while there is none: the delay if the shard's hint is lost.
+    pub quiet_pause: Duration,
+    /// Pause after a pull or another step has failed.
     pub idle_pause: Duration,
     /// Pause between two pulls that are asked for at once: reasons that follow one another closely
     /// must not become a pull each.
@@ -43,6 +45,7 @@ impl Default for FeedConfig {
     fn default() -> Self {
         Self {
             active_pause: Duration::from_millis(200),
+            quiet_pause: Duration::from_secs(15),
             idle_pause: Duration::from_secs(1),
             soon_pause: Duration::from_millis(50),
             patience: Duration::from_millis(500),
@@ -66,9 +69,6 @@ pub const UNKNOWN_LIMIT: u32 = 3;
 /// How often a position that moved without any change is made durable and reported. The report also
 /// lets the shard go on with listing what the store lacks.
 const IDLE_PERSIST_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The longest pause between pulls while the shard's leader sends hints: the delay if a hint is lost.
-const HINTED_IDLE_PAUSE: Duration = Duration::from_secs(15);
 
 /// The longest that a driver waits without anything being due.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -146,8 +146,6 @@ pub struct Feed {
     soon_from: Instant,
     persist_at: Instant,
     held: bool,
-    /// The shard's leader says when there is news.
-    hinted: bool,
 }
 
 impl Feed {
@@ -173,7 +171,6 @@ impl Feed {
             soon_from: now,
             persist_at: now,
             held: false,
-            hinted: false,
         }
     }
 
@@ -191,17 +188,12 @@ impl Feed {
         self.pause = self.config.active_pause;
     }
 
-    /// Whether the shard's leader sends hints, so that an idle feed can be pulled rarely.
-    pub(crate) fn set_hinted(&mut self, hinted: bool) {
-        self.hinted = hinted;
-    }
-
     /// How many blobs wait for their CONFIRM to be sent.
     pub(crate) fn ready(&self) -> usize {
         self.ready.len()
     }
 
-    /// The pull failed; the next one comes after the longest pause.
+    /// The pull failed; the next one comes after a pause.
     pub fn pull_failed(&mut self, now: Instant) {
         self.pull_at = now + self.config.idle_pause;
     }
@@ -217,10 +209,9 @@ impl Feed {
         more: bool,
     ) {
         let news = applied > 0 || !expected.is_empty();
-        self.pause = match (news, self.hinted) {
-            (true, _) => self.config.active_pause,
-            (false, true) => (self.pause * 2).min(HINTED_IDLE_PAUSE),
-            (false, false) => (self.pause * 2).min(self.config.idle_pause),
+        self.pause = match news {
+            true => self.config.active_pause,
+            false => (self.pause * 2).min(self.config.quiet_pause),
         };
         self.pull_at = match (more, news) {
             (true, true) => now,

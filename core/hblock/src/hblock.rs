@@ -308,8 +308,7 @@ async fn recover_local(
     store: Arc<dyn BlobStore>,
 ) -> Result<Recovered, HBlockError> {
     let (member, handled, (mut logs, findings)) = recover(store.as_ref()).await?;
-    let shards = Arc::clone(&context.shards);
-    let local = LocalStore::new(context.env.clone(), store, shards, member);
+    let local = LocalStore::new(context.env.clone(), store, member);
     local.doubt.load(local.store().has_lost_records(), &handled);
     for name in local
         .store()

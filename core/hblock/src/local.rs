@@ -16,14 +16,13 @@ use hedgerow_env::{
     PlacementEpoch, Sequence, StoreId, WriterId, event,
 };
 use hedgerow_protocol::{
-    BlobGrains, BlobHeader, Digest, HBlockRefusal, LEVEL_FAN_OUT, LEVEL_GRAINS, LEVEL_READ_MANY,
-    LEVEL_STAGING, NAMES_MAX, UnitEncoding, UnitRecord, encode,
+    BlobGrains, BlobHeader, Digest, HBlockRefusal, NAMES_MAX, UnitRecord, encode,
 };
 use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, oneshot};
 
 use crate::durability_audit::StorePromises;
 use crate::member::{Finished, Member, RecordVersion, StoreDecision, TRIMMED_IDENTITY};
-use crate::ports::{BlobStore, ControlKey, Shards, StoreFault};
+use crate::ports::{BlobStore, ControlKey, StoreFault};
 use crate::recent_writes::RecentWrites;
 use crate::repair_queue::{RepairCounters, RepairQueue};
 use crate::unswept::Unswept;
@@ -54,8 +53,6 @@ struct State {
 pub(crate) struct LocalStore {
     env: Env,
     store: Arc<dyn BlobStore>,
-    /// Asked only for the cluster's feature level.
-    shards: Arc<dyn Shards>,
     state: Mutex<State>,
     promises: Arc<StorePromises>,
     record_locks: Vec<tokio::sync::Mutex<()>>,
@@ -76,12 +73,7 @@ pub(crate) struct Storing {
 }
 
 impl LocalStore {
-    pub(crate) fn new(
-        env: Env,
-        store: Arc<dyn BlobStore>,
-        shards: Arc<dyn Shards>,
-        member: Member,
-    ) -> Arc<Self> {
+    pub(crate) fn new(env: Env, store: Arc<dyn BlobStore>, member: Member) -> Arc<Self> {
         let promises = Arc::new(StorePromises::of(member.fences()));
         let state = State {
             member,
@@ -90,7 +82,6 @@ impl LocalStore {
         Arc::new(Self {
             env,
             store,
-            shards,
             state: Mutex::new(state),
             promises,
             record_locks: (0..RECORD_LOCKS)
@@ -284,8 +275,7 @@ impl LocalStore {
             Ok(_) | Err(StoreFault::Damaged | StoreFault::Missing) => {}
             Err(fault) => return Err(self.refusal(fault)),
         }
-        if !self.trims_enabled.initialized() && (has_grains(&header) || self.has_level_of_grains())
-        {
+        if !self.trims_enabled.initialized() {
             self.enable_trims().await?;
         }
         if !self.alignment_enabled.initialized() && self.may_bypass_journal(&header) {
@@ -294,10 +284,7 @@ impl LocalStore {
         let put = match self.class_of(&header, sender) {
             _ if blob.uses_reserve => self.store.put_as(WriteClass::Recovery, header, payload),
             WriteClass::Client if self.may_bypass_journal(&header) => {
-                match self.shards.view().state.feature_level >= LEVEL_FAN_OUT {
-                    true => (self.store).put_direct_hashed(header, payload, blob.grain_sums),
-                    false => self.store.put_direct(header, payload),
-                }
+                (self.store).put_direct(header, payload, blob.grain_sums)
             }
             class => self.store.put_as(class, header, payload),
         };
@@ -329,11 +316,6 @@ impl LocalStore {
         }
     }
 
-    /// Whether the cluster is known to be at the feature level that has trims.
-    pub(crate) fn has_level_of_grains(&self) -> bool {
-        self.shards.view().state.feature_level >= LEVEL_GRAINS
-    }
-
     async fn enable_trims(&self) -> StoreResult {
         let enabling = self
             .trims_enabled
@@ -345,11 +327,8 @@ impl LocalStore {
     }
 
     async fn enable_alignment(&self) -> StoreResult {
-        if self.shards.view().state.feature_level >= LEVEL_READ_MANY {
-            let enabling =
-                (self.alignment_enabled).get_or_try_init(|| self.store.enable_alignment());
-            enabling.await.map_err(|fault| self.refusal(fault))?;
-        }
+        let enabling = (self.alignment_enabled).get_or_try_init(|| self.store.enable_alignment());
+        enabling.await.map_err(|fault| self.refusal(fault))?;
         Ok(())
     }
 
@@ -368,13 +347,11 @@ impl LocalStore {
         trimmed.map_err(|fault| self.refusal(fault))
     }
 
-    /// The size comes first, so that small writes do not take the lock of the node's view. A fragment
-    /// goes by the size of its blob.
+    /// A fragment goes by the size of its blob.
     fn may_bypass_journal(&self, header: &BlobHeader) -> bool {
         let bytes = header.payload_bytes() * u64::from(header.name.container.read_quorum());
         let threshold = self.env.tuning().direct_blob_bytes;
         threshold.is_some_and(|threshold| bytes >= u64::from(threshold))
-            && self.shards.view().state.feature_level >= LEVEL_STAGING
     }
 
     /// Waits until the record of `container` is durable up to `version`, which somebody is to be answered
@@ -747,13 +724,6 @@ fn identity_of(header: &BlobHeader) -> Digest {
 enum Sender {
     Proxy,
     Member,
-}
-
-/// Whether no build below feature level 12 can read `header`.
-fn has_grains(header: &BlobHeader) -> bool {
-    let is_older =
-        |unit: &UnitRecord| matches!(unit.encoding, UnitEncoding::Plain | UnitEncoding::Snappy);
-    !header.units.iter().all(is_older)
 }
 
 fn stopped(reason: &str) -> HBlockRefusal {

@@ -123,24 +123,15 @@ pub trait BlobStore: Send + Sync {
     /// Stores a blob durably, in place of any copy that has its name.
     fn put(&self, header: BlobHeader, payload: Bytes)
     -> BoxFuture<'static, Result<(), StoreFault>>;
-    /// As [`BlobStore::put`], and a large blob may bypass the journal. Only from feature level 7 on:
-    /// older builds take such a write for damage if a crash tears it.
+    /// As [`BlobStore::put`], and a large blob may bypass the journal. `grain_sums` has the checksums
+    /// of the payload's whole grains, or is empty.
     fn put_direct(
-        &self,
-        header: BlobHeader,
-        payload: Bytes,
-    ) -> BoxFuture<'static, Result<(), StoreFault>> {
-        self.put(header, payload)
-    }
-    /// As [`BlobStore::put_direct`], with the checksums of the payload's whole grains. Only from feature
-    /// level 13 on.
-    fn put_direct_hashed(
         &self,
         header: BlobHeader,
         payload: Bytes,
         _grain_sums: Vec<u64>,
     ) -> BoxFuture<'static, Result<(), StoreFault>> {
-        self.put_direct(header, payload)
+        self.put(header, payload)
     }
     /// As [`BlobStore::put`], with the part of the reserve that `class` may take.
     fn put_as(

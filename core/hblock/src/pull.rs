@@ -273,8 +273,6 @@ impl Reader {
         self.nudge = more && count == 0;
         let applied = count - expected.len();
         let now = self.context.env.now();
-        let hinted = self.context.shards.view().state.can_heal();
-        self.feed.set_hinted(hinted);
         self.feed.batch(now, applied, expected, next, more);
         Ok(())
     }

@@ -12,7 +12,7 @@ use futures_util::future::{Either, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, Phase, StoreId, event};
 use hedgerow_protocol::{
-    CorruptBlob, DamageQuery, HBlockRefusal, LEVEL_CORRUPTION, LOG_INDEX, NameState, ShardRequest,
+    CorruptBlob, DamageQuery, HBlockRefusal, LOG_INDEX, NameState, ShardRequest,
 };
 
 use crate::catch_up;
@@ -176,7 +176,6 @@ async fn report_corrupt(context: &Context, local: &LocalStore, blob: CorruptBlob
     local.with_wounds(|repair_queue| repair_queue.found_no_source(blob.clone(), bytes));
     let shards = &context.shards;
     if !blob.units.is_empty()
-        && shards.view().state.feature_level >= LEVEL_CORRUPTION
         && let Some(group) = shards.shard_of(blob.name.container)
     {
         let request = ShardRequest::Damage(Box::new(DamageQuery::Rewrite(blob)));

@@ -86,7 +86,7 @@ impl<'a> Salvage<'a> {
         if units.iter().all(Option::is_some) {
             return;
         }
-        let live = live_grains(self.context, self.local, header.name).await;
+        let live = live_grains(self.context, header.name).await;
         for (number, unit) in (0..=u16::MAX).zip(units).filter(|it| it.1.is_none()) {
             match &live {
                 Some(live) if live.of_unit(number) == GrainMask::NONE => {
@@ -202,9 +202,8 @@ fn assemble(header: &BlobHeader, units: &[Unit]) -> Option<Blob> {
 }
 
 /// The grains of `name` that are live, if its shard knows of dead ones.
-async fn live_grains(context: &Context, local: &LocalStore, name: BlobName) -> Option<GrainSet> {
-    let group =
-        (context.shards.shard_of(name.container)).filter(|_| local.has_level_of_grains())?;
+async fn live_grains(context: &Context, name: BlobName) -> Option<GrainSet> {
+    let group = context.shards.shard_of(name.container)?;
     let request = ShardRequest::LiveGrains(vec![name]);
     match (context
         .shards

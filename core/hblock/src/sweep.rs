@@ -92,7 +92,7 @@ pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
 /// Tells `local` which grains of `names`, all of one shard, are dead. A failure is left to the next sweep.
 pub(crate) async fn learn_trims(context: &Context, local: &LocalStore, names: &[BlobName]) {
     let shards = &context.shards;
-    let Some(first) = names.first().filter(|_| local.has_level_of_grains()) else {
+    let Some(first) = names.first() else {
         return;
     };
     if let Some(group) = shards.shard_of(first.container) {
@@ -121,8 +121,6 @@ impl Sweep<'_> {
     async fn all(&mut self) -> bool {
         if self.frees {
             drop(self.local.take_unswept());
-        } else if !self.local.has_level_of_grains() {
-            return false;
         }
         self.range(None, None).await && self.frees
     }

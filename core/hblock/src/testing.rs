@@ -509,7 +509,13 @@ impl Cluster {
         Self::start_with(count, HBlockConfig::default()).await
     }
 
-    pub(crate) async fn start_with(count: u64, config: HBlockConfig) -> Self {
+    /// The fake shard sends no hints, so the stores poll it every second.
+    pub(crate) async fn start_with(count: u64, mut config: HBlockConfig) -> Self {
+        config.feed.quiet_pause = Duration::from_secs(1);
+        Self::start_relying_on_hints(count, config).await
+    }
+
+    pub(crate) async fn start_relying_on_hints(count: u64, config: HBlockConfig) -> Self {
         let env = MemoryNetwork::default().env();
         let stores = (1..=count)
             .map(|id| (StoreId(id), FakeStore::new(env.clone(), StoreId(id))))

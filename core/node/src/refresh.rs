@@ -1,8 +1,8 @@
 //! Keeps the directory fresh, and starts the replicas that its table names on this node.
 //!
-//! Nodes with a root replica read it. From feature level 3 on the others form a tree below them and
-//! each polls its parent, so no node is polled by more than [`CHILDREN`]. A node without a parent
-//! that answers polls the root's members in turn. Watchers' heartbeats reveal a stale parent.
+//! Nodes with a root replica read it. The others form a tree below them and each polls its parent,
+//! so no node is polled by more than [`CHILDREN`]. A node without a parent that answers polls the
+//! root's members in turn. Watchers' heartbeats reveal a stale parent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,7 @@ use hedgerow_env::{Env, NodeId, event};
 use hedgerow_net::{Directory, GroupClient, Peer};
 use hedgerow_pages::GroupReplica;
 use hedgerow_pages::root::query::{cluster_state, table, topology};
-use hedgerow_protocol::{
-    ClusterView, GroupRecord, LEVEL_FILES, LEVEL_OBJECTS, LEVEL_SNAPSHOTS, Liveness, MemberId,
-    NodeReply,
-};
+use hedgerow_protocol::{ClusterView, GroupRecord, Liveness, MemberId, NodeReply};
 
 use crate::admin::Scheduler;
 use crate::control::RootReplica;
@@ -79,7 +76,7 @@ pub(crate) async fn keep_fresh(
         }
         let view = directory.view();
         let basis = Some((directory.epoch(), view.topology.index, view.state.index));
-        if view.state.can_heal() && parent.0 != basis {
+        if parent.0 != basis {
             parent = (basis, parent_of(node, &view, &directory.table().root));
         }
         let is_due = !is_named || turn.is_multiple_of(OTHERS_TURN);
@@ -157,13 +154,9 @@ async fn read_own(
             else {
                 return;
             };
-            if state.feature_level >= LEVEL_SNAPSHOTS {
+            if state.is_migrated() {
                 scheduler.observe(view);
-            }
-            if state.feature_level >= LEVEL_OBJECTS {
                 visits.observe(view);
-            }
-            if state.feature_level >= LEVEL_FILES {
                 shares.observe(view);
             }
             learning.learn_table(table);

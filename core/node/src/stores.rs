@@ -248,9 +248,9 @@ impl Stores {
         hedgerow_pages::repair::StateFiles::new(self.env.clone(), self.metadata_directory())
     }
 
-    /// The cluster has `feature_level`, which may let the next start move the metadata.
-    pub(crate) async fn note_level(&self, feature_level: u16) {
-        metadata::note_level(&self.system, feature_level).await;
+    /// The cluster is migrated, which lets the next start move the metadata.
+    pub(crate) async fn note_migrated(&self) {
+        metadata::note_migrated(&self.system).await;
     }
 
     /// Whether the metadata is in the first pool.

@@ -505,6 +505,9 @@ impl Service for Stores {
         request: Message,
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        if let Some(refusal) = refuse_many(&request) {
+            return Box::pin(async { Ok(refusal) });
+        }
         let (reply, payload) = self.0.store(&decode(&request.head).unwrap());
         let delay = self.0.with(|state| state.store_delay);
         Box::pin(async move {
@@ -514,6 +517,20 @@ impl Service for Stores {
             Ok(Message::new(encode(&reply), payload))
         })
     }
+}
+
+/// The played stores refuse at once a request that can name several blobs, so that a write goes to a
+/// coordinator and each blob is read alone. `fan_out` and `batches` play stores that serve them.
+fn refuse_many(request: &Message) -> Option<Message> {
+    let refusal = HBlockRefusal::NoSuchStore;
+    let reply = match decode(&request.head).ok()? {
+        HBlockRequest::StoreMany { blobs, .. } => {
+            HBlockReply::StoredMany(vec![Err(refusal); blobs.len()])
+        }
+        HBlockRequest::ReadMany { .. } => HBlockReply::Refused(refusal),
+        _ => return None,
+    };
+    Some(Message::new(encode(&reply), Bytes::new()))
 }
 
 fn group(group: GroupId) -> GroupRecord {
@@ -573,6 +590,14 @@ impl Stage {
     }
 
     async fn set_in(env: Env) -> Self {
+        Self::set_merging(env, false).await
+    }
+
+    /// The played shard has no write log, so the proxy logs no write.
+    async fn set_merging(env: Env, merge_blobs: bool) -> Self {
+        let mut tuning = *env.tuning();
+        (tuning.parallel_commits, tuning.merge_blobs) = (false, merge_blobs);
+        let env = env.with_tuning(tuning);
         let identity = Identity {
             cluster: Some(ClusterId(1)),
             node: NODE,

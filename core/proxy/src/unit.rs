@@ -37,9 +37,9 @@ pub enum UnitError {
 pub(crate) struct Format {
     pub(crate) compression: bool,
     pub(crate) codec: Codec,
-    /// Uncompressed units are cut into grains. From feature level 12 on.
+    /// Uncompressed units are cut into grains.
     pub(crate) grains: bool,
-    /// Each grain is compressed by itself, so that stores can drop it. From feature level 18 on.
+    /// Each grain is compressed by itself, so that stores can drop it.
     pub(crate) compresses_grains: bool,
     /// The blob is to be erasure-coded, so its units fill the rows evenly.
     pub(crate) scheme: Option<Scheme>,

@@ -426,14 +426,6 @@ impl BlobStore for DiskStore {
         &self,
         header: BlobHeader,
         payload: Bytes,
-    ) -> BoxFuture<'static, Result<(), StoreFault>> {
-        self.put_direct_hashed(header, payload, Vec::new())
-    }
-
-    fn put_direct_hashed(
-        &self,
-        header: BlobHeader,
-        payload: Bytes,
         grain_sums: Vec<u64>,
     ) -> BoxFuture<'static, Result<(), StoreFault>> {
         let (store, direct) = (self.shared.store.clone(), Some(grain_sums));

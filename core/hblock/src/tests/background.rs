@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use hedgerow_env::{AbortOnDrop, StoreId};
-use hedgerow_protocol::{HBlockReply, HBlockRequest, LEVEL_HEALING, StoreStatus};
+use hedgerow_protocol::{HBlockReply, HBlockRequest, StoreStatus};
 
 use super::driver::incomplete;
 use crate::testing::{Cluster, SHARD, blob, name};
@@ -173,11 +173,8 @@ async fn copies_of_recent_writes_neither_yield_nor_wait_for_a_rebuild() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_leaders_send_hints_an_idle_store_polls_rarely_and_starts_at_once() {
-    let cluster = Cluster::start(3).await;
-    cluster
-        .shard
-        .change_cluster(|state| state.feature_level = LEVEL_HEALING);
+async fn an_idle_store_polls_rarely_and_starts_at_once_after_a_hint() {
+    let cluster = Cluster::start_relying_on_hints(3, crate::HBlockConfig::default()).await;
     cluster.sleep(60_000).await;
     let before = cluster.shard.pulls();
     cluster.sleep(60_000).await;

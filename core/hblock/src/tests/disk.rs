@@ -8,8 +8,7 @@ use hedgerow_disk::testing::World;
 use hedgerow_disk::{Store, StoreConfig};
 use hedgerow_env::{Env, Generation, GroupId, NodeId, PlacementEpoch, StoreId, Tuning};
 use hedgerow_protocol::{
-    HBlockRefusal, HBlockReply, HBlockRequest, LEVEL_STAGING, MemberState, NameState,
-    PlacementMember, WriteTarget,
+    HBlockRefusal, HBlockReply, HBlockRequest, MemberState, NameState, PlacementMember, WriteTarget,
 };
 
 use crate::testing::{
@@ -165,22 +164,18 @@ fn one_request_reads_from_many_blobs_and_says_which_it_cannot() {
 }
 
 #[test]
-fn large_blobs_bypass_the_journal_only_from_level_7_on() {
-    let world = World::new(1);
-    let disk = world.disk().clone();
-    let mut tuning = Tuning::default();
-    tuning.direct_blob_bytes = Some(4096);
-    let env = world.env().with_tuning(tuning);
-    world.run(async move {
-        let shard = Arc::<FakeShard>::default();
-        let (hblock, store) = start(&env, &shard).await;
-        for (sequence, level, is_direct) in
-            [(1, LEVEL_STAGING - 1, false), (2, LEVEL_STAGING, true)]
-        {
-            shard.change_cluster(|state| state.feature_level = level);
-            let reply = write(&env, &hblock, store, sequence, 1).await;
+fn only_large_blobs_bypass_the_journal() {
+    for (threshold, is_direct) in [(4097, false), (4096, true)] {
+        let world = World::new(1);
+        let disk = world.disk().clone();
+        let mut tuning = Tuning::default();
+        tuning.direct_blob_bytes = Some(threshold);
+        let env = world.env().with_tuning(tuning);
+        world.run(async move {
+            let (hblock, store) = start(&env, &Arc::default()).await;
+            let reply = write(&env, &hblock, store, 1, 1).await;
             assert!(matches!(reply, HBlockReply::Written { .. }), "{reply:?}");
-            let (_, payload) = blob(sequence, 8);
+            let (_, payload) = blob(1, 8);
             let holds_it = |directory| {
                 let mut files = disk
                     .paths(directory)
@@ -189,11 +184,11 @@ fn large_blobs_bypass_the_journal_only_from_level_7_on() {
                 files.any(|file| file.windows(32).any(|bytes| *bytes == payload[512..544]))
             };
             let places = (holds_it("pool/extents"), holds_it("pool/journal"));
-            assert_eq!(places, (is_direct, !is_direct), "level {level}");
-            let (_, bytes) = read(&env, &hblock, store, sequence).await;
+            assert_eq!(places, (is_direct, !is_direct), "from {threshold} bytes on");
+            let (_, bytes) = read(&env, &hblock, store, 1).await;
             assert_eq!(bytes[..1024], payload[512..1536]);
-        }
-    });
+        });
+    }
 }
 
 #[test]
@@ -212,7 +207,9 @@ fn a_small_read_gets_its_grain_alone_and_reads_no_other_the_second_time() {
         unit.encoding = UnitEncoding::Grains { absent };
         unit.digest = unit.digest_of(&payload);
         let (digest, pool) = (unit.digest, open(&env).await);
-        pool.put_direct(header, payload.clone()).await.unwrap();
+        pool.put_direct(header, payload.clone(), Vec::new())
+            .await
+            .unwrap();
         let (hblock, store) = serve(&env, &Arc::default(), pool).await;
         let read = async |grain: usize| {
             let (name, units) = (name(1), vec![0]);

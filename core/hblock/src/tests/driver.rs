@@ -13,9 +13,7 @@ use hedgerow_protocol::{
 use crate::HBlockConfig;
 use crate::local::LocalStore;
 use crate::member::Member;
-use crate::testing::{
-    Cluster, FakeStore, ShardHandle, StoreHandle, blob, blob_with, container, name, refusal,
-};
+use crate::testing::{Cluster, FakeStore, StoreHandle, blob, blob_with, container, name, refusal};
 
 pub(super) fn written(reply: HBlockReply) -> Vec<u64> {
     match reply {
@@ -115,8 +113,7 @@ async fn what_is_held_may_be_answered_while_a_repeated_request_begins() {
     let cluster = Cluster::start(1).await;
     let store = FakeStore::new(cluster.env.clone(), StoreId(9));
     let handle = Arc::new(StoreHandle(store));
-    let shards = Arc::new(ShardHandle(cluster.env.clone(), Arc::default()));
-    let local = LocalStore::new(cluster.env.clone(), handle, shards, Member::default());
+    let local = LocalStore::new(cluster.env.clone(), handle, Member::default());
     let begin = |sequence| {
         let (header, payload) = blob(sequence, 1);
         let (generation, epoch) = (Generation(1), PlacementEpoch(1));
@@ -691,16 +688,6 @@ async fn an_abandoned_request_still_leaves_its_copies() {
     for id in 1..=3 {
         assert!(cluster.store(id).sound(name(1)), "store {id}");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_idle_member_asks_its_shard_about_once_a_second() {
-    let cluster = Cluster::start(1).await;
-    cluster.sleep(10_000).await;
-    let before = cluster.shard.pulls();
-    cluster.sleep(10_000).await;
-    let pulls = cluster.shard.pulls() - before;
-    assert!((9..=11).contains(&pulls), "{pulls} pulls in ten seconds");
 }
 
 #[tokio::test(start_paused = true)]

@@ -159,16 +159,15 @@ fn pulls_slow_down_while_nothing_comes_and_hints_hurry_them_within_reason() {
     feed.batch(at(200), 0, vec![], 5, false);
     assert_eq!(feed.pull_due(at(599)), None, "twice as long");
     feed.batch(at(600), 0, vec![], 5, false);
-    feed.batch(at(1_400), 0, vec![], 5, false);
-    assert_eq!(
-        feed.pull_due(at(2_400)),
-        Some(5),
-        "never longer than a second"
-    );
-    feed.batch(at(2_400), 0, vec![], 5, false);
-    feed.pull_soon(at(2_401));
-    assert_eq!(feed.pull_due(at(2_449)), None, "not for each hint");
-    assert_eq!(feed.pull_due(at(2_450)), Some(5));
+    for now in [1_400, 3_000, 6_200, 12_600, 25_400] {
+        assert_eq!(feed.pull_due(at(now - 1)), None);
+        feed.batch(at(now), 0, vec![], 5, false);
+    }
+    assert_eq!(feed.pull_due(at(40_400)), Some(5), "at most 15 s");
+    feed.batch(at(40_400), 0, vec![], 5, false);
+    feed.pull_soon(at(40_401));
+    assert_eq!(feed.pull_due(at(40_449)), None, "not for each hint");
+    assert_eq!(feed.pull_due(at(40_450)), Some(5));
 }
 
 #[test]

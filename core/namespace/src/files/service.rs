@@ -56,12 +56,6 @@ pub trait ShareService: Send + Sync {
     /// Has `service` answer what other nodes forward to this one.
     fn serve_forwarded(&self, _service: Weak<dyn ForwardedService>) {}
 
-    /// Whether the cluster is at feature level 15, so that every later holder of a share knows
-    /// extended attributes, preallocation, and the gateways' records of locks.
-    fn has_level_15(&self) -> bool {
-        true
-    }
-
     /// Whether the cluster is at feature level 25, so that every holder takes a forwarded call with
     /// its client's source port.
     fn forwards_ports(&self) -> bool {

@@ -11,8 +11,8 @@ use std::time::Duration;
 use hedgerow_env::{Env, GroupId, Instant, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    CodingCursor, CodingJob, CodingJobs, CodingQuery, CodingTurn, LEVEL_ERASURE, ROOT_GROUP,
-    ShardReply, ShardRequest,
+    CodingCursor, CodingJob, CodingJobs, CodingQuery, CodingTurn, ROOT_GROUP, ShardReply,
+    ShardRequest,
 };
 use hedgerow_proxy::Compactor;
 use tokio::sync::mpsc;
@@ -87,9 +87,6 @@ impl Coder {
     ) -> BTreeMap<GroupId, Listing> {
         let (view, mut listings) = (self.groups.directory().view(), BTreeMap::new());
         let policy_index = view.state.policy_index;
-        if view.state.feature_level < LEVEL_ERASURE {
-            return listings;
-        }
         for replica in running.replicas() {
             let group = replica.group();
             if group == ROOT_GROUP || !replica.leadership().is_leader {

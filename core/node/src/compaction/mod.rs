@@ -7,8 +7,7 @@
 //! The same loop starts the flattening of clones (`flattening`) and erasure coding (`coding`), and fences the containers in which a
 //! dead holder has left a range open, which recovers its staged writes.
 //!
-//! Does not: run below feature level 3, or keep anything durable. A new leader counts the garbage of
-//! each container once.
+//! Does not: keep anything durable. A new leader counts the garbage of each container once.
 
 mod backlog;
 mod claims;
@@ -25,7 +24,7 @@ use hedgerow_hblock::HBlock;
 use hedgerow_net::GroupClient;
 use hedgerow_pages::GroupReplica;
 use hedgerow_pages::shard::garbage::{self, Candidate};
-use hedgerow_protocol::{LEVEL_STAGING, ROOT_GROUP, RootAnswer, RootQuery};
+use hedgerow_protocol::{ROOT_GROUP, RootAnswer, RootQuery};
 use hedgerow_proxy::{Compacted, Compactor, Stalls};
 
 use self::claims::Claims;
@@ -69,23 +68,15 @@ async fn run(env: Env, groups: GroupClient, running: Arc<Running>, compactor: Co
     };
     env.spawn("coder", coder.run(Arc::clone(&running)));
     let mut backlogs = BTreeMap::<GroupId, Backlog>::new();
-    let (mut has_retained, mut can_merge) = (false, false);
+    let mut has_retained = false;
     loop {
         env.sleep(ROUND_PAUSE).await;
         let state = groups.directory().view().state;
-        if !state.can_heal() {
-            continue;
-        }
         if state.has_retained() && !has_retained {
             // Until this news came, a retained disk was taken for gone.
             backlogs.clear();
         }
         has_retained = state.has_retained();
-        if !can_merge && env.tuning().merge_blobs && state.feature_level >= LEVEL_STAGING {
-            // Containers that were done at an earlier level may have blobs to merge.
-            backlogs.clear();
-            can_merge = true;
-        }
         let mut shards = running.replicas();
         backlogs.retain(|group, _| shards.iter().any(|replica| replica.group() == *group));
         shards.retain(|replica| replica.leadership().is_leader);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hedgerow_env::{Instant, KeyError, event};
-use hedgerow_protocol::{Condition, ConditionCause, KeyPage, KeyRingId, LEVEL_SERVICES};
+use hedgerow_protocol::{Condition, ConditionCause, KeyPage, KeyRingId};
 use hedgerow_proxy::{KeyRings, SecretKeys};
 
 use super::{Conditions, locked};
@@ -83,8 +83,7 @@ pub(super) async fn watch(conditions: Arc<Conditions>) {
     let mut after = KeyRingId::default();
     loop {
         let mut pause = RETRY_PAUSE;
-        let has_rings = groups.directory().view().state.feature_level >= LEVEL_SERVICES;
-        if has_rings && let Ok(mut page) = rings.page(after).await {
+        if let Ok(mut page) = rings.page(after).await {
             if running.proxy().is_none() {
                 // Only a proxy unwraps a disk's keys.
                 page.rings.clear();

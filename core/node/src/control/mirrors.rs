@@ -19,9 +19,6 @@ use super::{AdminError, Pending};
 
 /// Operations on the mirrors of a cluster, at a node that serves. No tenant confines them.
 pub(crate) trait MirrorControl: Send + Sync {
-    /// Fails unless the cluster has committed feature level `needed`.
-    fn check_level(&self, needed: u16) -> Pending<'_, ()>;
-
     /// Asks a node of this cluster. `None` if it does not answer in time.
     fn ask_node<'a>(
         &'a self,

@@ -34,9 +34,6 @@ pub(crate) type Pending<'a, T> = BoxFuture<'a, Result<T, AdminError>>;
 
 /// Operations on the cluster, at a node that serves.
 pub(crate) trait ControlPlane: Send + Sync {
-    /// The feature level in this node's directory, which may lag behind the root's.
-    fn cached_level(&self) -> u16;
-
     /// Answers `request` after the same role check and audit as an operator's.
     fn reply(
         self: Arc<Self>,
@@ -46,9 +43,6 @@ pub(crate) trait ControlPlane: Send + Sync {
 
     /// Proposes `command` to the root.
     fn command(&self, command: RootCommand) -> Pending<'_, RootOutcome>;
-
-    /// Fails unless the cluster has committed feature level `needed`.
-    fn check_level(&self, needed: u16) -> Pending<'_, ()>;
 
     /// `None` if the key or its tenant does not exist.
     fn access_key<'a>(&'a self, id: &'a str) -> Pending<'a, Option<AccessKeyRecord>>;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hedgerow_admin::Exposition;
 use hedgerow_env::Env;
-use hedgerow_protocol::{BUCKET_PAGE_MAX, BucketEntry, BucketQuery, LEVEL_OBJECTS};
+use hedgerow_protocol::{BUCKET_PAGE_MAX, BucketEntry, BucketQuery};
 
 use crate::control::ControlPlane;
 use crate::objects::events::EventQueue;
@@ -17,11 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The first buckets by name, and whether there are more.
 pub(super) type Listed = (Vec<BucketEntry>, bool);
 
-/// `None` below feature level 6, and if the root does not answer in time.
+/// `None` if the root does not answer in time.
 pub(super) async fn collect(env: &Env, control: &dyn ControlPlane) -> Option<Listed> {
-    if control.cached_level() < LEVEL_OBJECTS {
-        return None;
-    }
     let pages = async {
         let (mut buckets, mut next) = (Vec::new(), Some(String::new()));
         while let Some(after) = next.take_if(|_| buckets.len() < BUCKETS_MAX) {

@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use hedgerow_admin::{Exposition, Mirror};
 use hedgerow_env::Env;
-use hedgerow_protocol::{
-    AdminReply, AdminRequest, LEVEL_MIRRORS, MirrorReply, MirrorRequest, Principal,
-};
+use hedgerow_protocol::{AdminReply, AdminRequest, MirrorReply, MirrorRequest, Principal};
 
 use crate::control::ControlPlane;
 
@@ -19,9 +17,6 @@ const WAIT: Duration = Duration::from_secs(2);
 
 /// `None` if the mirrors could not be listed.
 pub(super) async fn collect(env: &Env, control: Arc<dyn ControlPlane>) -> Option<Vec<Mirror>> {
-    if control.cached_level() < LEVEL_MIRRORS {
-        return Some(Vec::new());
-    }
     let request = AdminRequest::Mirrors(MirrorRequest::List(None).into());
     let listing = control.reply(Principal::local(), request);
     let AdminReply::Mirrors(reply) = env.timeout(WAIT, listing).await.ok()? else {

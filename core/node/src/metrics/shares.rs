@@ -6,7 +6,7 @@ use std::time::Duration;
 use hedgerow_admin::Exposition;
 use hedgerow_env::Env;
 use hedgerow_namespace::files::FileCounters;
-use hedgerow_protocol::{LEVEL_FILES, ShareQuery, ShareStatus};
+use hedgerow_protocol::{ShareQuery, ShareStatus};
 
 use crate::control::ControlPlane;
 
@@ -15,11 +15,8 @@ const SHARES_MAX: usize = 2000;
 /// As long as a scrape waits for the cluster's status.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// `None` below feature level 9, and if the root does not answer in time.
+/// `None` if the root does not answer in time.
 pub(super) async fn collect(env: &Env, control: &dyn ControlPlane) -> Option<Vec<ShareStatus>> {
-    if control.cached_level() < LEVEL_FILES {
-        return None;
-    }
     let asking = control.shares(ShareQuery::All);
     env.timeout(TIMEOUT, asking).await.ok()?.ok()
 }

@@ -12,8 +12,8 @@ use futures_util::future::{Either, join_all, select};
 use hedgerow_env::{Backoff, BoxFuture, Env, Instant, WallTime, event};
 use hedgerow_mirror::{Duty, PeerAnswer, duty, round_to_resume};
 use hedgerow_protocol::{
-    Digest, GROUP_DISKS_MAX, LEVEL_MIRRORS, Liveness, MIRROR_ERROR_BYTES_MAX, MIRROR_POINTS_MAX,
-    MIRRORS_MAX, MirrorCommand, MirrorFault, MirrorId, MirrorObservation, MirrorPull, MirrorPulled,
+    Digest, GROUP_DISKS_MAX, Liveness, MIRROR_ERROR_BYTES_MAX, MIRROR_POINTS_MAX, MIRRORS_MAX,
+    MirrorCommand, MirrorFault, MirrorId, MirrorObservation, MirrorPull, MirrorPulled,
     MirrorRecord, MirrorStep, MirrorSummary, NewMirror, NodeRecord, NodeReply, NodeRequest,
     PointId, RefusalKind, Roles, TAG_FOLLOWS_MEMBERS, digest, encode,
 };
@@ -105,9 +105,7 @@ pub(crate) async fn drive_mirrors(env: Env, current: impl Fn() -> Option<Arc<Mir
 
 impl MirrorDriver {
     fn may_drive(&self) -> bool {
-        self.proxy.is_some()
-            && self.control.can_reach_peers()
-            && self.groups.directory().view().state.feature_level >= LEVEL_MIRRORS
+        self.proxy.is_some() && self.control.can_reach_peers()
     }
 
     /// Rendezvous hashing: the driver changes only when its node goes down, or a preferred one is back.

@@ -13,9 +13,9 @@ use hedgerow_namespace::mirrored::{self, CONFIG_ROW};
 use hedgerow_namespace::open_row;
 use hedgerow_namespace::sse::{ConfigRow, KEY_BYTES};
 use hedgerow_protocol::{
-    LEVEL_CORRUPTION, MemberKind, ObjectError, ReadSource, RefusalKind, RowAnswer, RowChange,
-    RowChanges, RowPage, RowRead, RowScan, SCAN_ROWS_MAX, TRANSACTION_BYTES_MAX,
-    TRANSACTION_ROWS_MAX, Transaction, encode,
+    MemberKind, ObjectError, ReadSource, RefusalKind, RowAnswer, RowChange, RowChanges, RowPage,
+    RowRead, RowScan, SCAN_ROWS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_ROWS_MAX, Transaction,
+    encode,
 };
 use hedgerow_proxy::{IoError, VirtualDisk};
 
@@ -244,13 +244,8 @@ impl MirrorDriver {
             let key = Secret::new(key.ok_or_else(malformed)?);
             received = match bucket_keys::wrap(&self.secret_keys, &key).await {
                 Ok(wrapped) => row.with_key(wrapped),
-                // Only encrypted objects need the key, and every later round brings it again. An
-                // older gateway would ignore the mark, and draw a key that replaces the peer's.
-                Err(ObjectError::Key(KeyError::NotConfigured))
-                    if self.control.check_level(LEVEL_CORRUPTION).await.is_ok() =>
-                {
-                    row.with_missing_key()
-                }
+                // Only encrypted objects need the key, and every later round brings it again.
+                Err(ObjectError::Key(KeyError::NotConfigured)) => row.with_missing_key(),
                 Err(error) => return Err(key_failure(name, &error)),
             };
         }

@@ -11,10 +11,9 @@ use futures_util::future::try_join_all;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use hedgerow_mirror::pack;
 use hedgerow_protocol::{
-    LEVEL_MIRROR_MEMBERS, MIRROR_RANGES_MAX, MIRROR_READ_BYTES_MAX, MirrorId, MirrorMember,
-    MirrorPoint, MirrorPull, MirrorPulled, MirrorRecord, MirrorRole, MirrorSummary,
-    PointDescription, PointId, PointMember, RefusalKind, SnapshotRef, SnapshotReply,
-    TAG_FOLLOWS_MEMBERS, digest, encode,
+    MIRROR_RANGES_MAX, MIRROR_READ_BYTES_MAX, MirrorId, MirrorMember, MirrorPoint, MirrorPull,
+    MirrorPulled, MirrorRecord, MirrorRole, MirrorSummary, PointDescription, PointId, PointMember,
+    RefusalKind, SnapshotRef, SnapshotReply, TAG_FOLLOWS_MEMBERS, digest, encode,
 };
 use hedgerow_proxy::{SnapshotReadError, SnapshotReader};
 
@@ -65,7 +64,7 @@ impl MirrorDriver {
             MirrorPull::List(known) => {
                 let all = self.control.mirrors().await?;
                 let shared = all.iter().filter(|mirror| mirror.peer == peer);
-                let list = MirrorPulled::List(shared.map(|it| self.summary_of(it)).collect());
+                let list = MirrorPulled::List(shared.map(Self::summary_of).collect());
                 let is_known = known == Some(digest(&encode(&list)));
                 Ok(if is_known { MirrorPulled::Unchanged } else { list })
             },
@@ -83,8 +82,6 @@ impl MirrorDriver {
                 Ok(MirrorPulled::Digests(parts.iter().map(|part| digest(part)).collect()))
             },
             MirrorPull::Unreadable(source, ranges) => {
-                // Older stores refuse all of a copy that is damaged in part.
-                self.control.check_level(hedgerow_protocol::LEVEL_CORRUPTION).await?;
                 let _memory = self.memory.sending.acquire().await;
                 let (point, reader) = self.open_point(peer, source, &ranges).await?;
                 let (first, found) = (ranges.first(), reader.find_unreadable(&ranges).await);
@@ -101,13 +98,9 @@ impl MirrorDriver {
         (self.env.timeout(ANSWER_TIMEOUT, handler).await).map_err(overdue)?
     }
 
-    fn summary_of(&self, mirror: &MirrorRecord) -> MirrorSummary {
+    fn summary_of(mirror: &MirrorRecord) -> MirrorSummary {
         let mut summary = mirror.summary();
-        if self.groups.directory().view().state.feature_level >= LEVEL_MIRROR_MEMBERS {
-            summary
-                .extensions
-                .set(TAG_FOLLOWS_MEMBERS, mirror.numbers_in_newest());
-        }
+        (summary.extensions).set(TAG_FOLLOWS_MEMBERS, mirror.numbers_in_newest());
         summary
     }
 

@@ -1,8 +1,5 @@
 //! [`Catalog`]: the names of buckets, access keys, destinations, accounts and classes, as the root
 //! has them.
-//!
-//! Invariant: below feature level 6 there are no buckets, keys or account records, and a change is
-//! refused with the advice to upgrade.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,10 +10,9 @@ use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AdminReply, AdminRequest, BUCKET_PAGE_MAX, BucketEntry,
     BucketPage, BucketQuery, BucketReply, BucketRequest, ClassRecord, DestinationRecord,
-    DestinationView, LEVEL_OBJECTS, NewBucket, ObjectError, Principal, RECORD_VALUE_BYTES_MAX,
-    RecordChange, RecordTable, RefusalKind, RootAnswer, RootCommand, RootOutcome, RootQuery,
-    TenancyAnswer, TenancyQuery, TenantRecord, check_bucket_name, check_label, encode,
-    is_access_key_id,
+    DestinationView, NewBucket, ObjectError, Principal, RECORD_VALUE_BYTES_MAX, RecordChange,
+    RecordTable, RefusalKind, RootAnswer, RootCommand, RootOutcome, RootQuery, TenancyAnswer,
+    TenancyQuery, TenantRecord, check_bucket_name, check_label, encode, is_access_key_id,
 };
 
 use super::cache::Cache;
@@ -38,7 +34,7 @@ pub(super) struct Catalog {
     destinations: Cache<DestinationRecord>,
 }
 
-/// Asks the root about buckets. A leader from before level 6 has none.
+/// Asks the root about buckets.
 pub(super) async fn ask_buckets(
     groups: &GroupClient,
     query: BucketQuery,
@@ -46,7 +42,7 @@ pub(super) async fn ask_buckets(
     let answer = groups.root_query(RootQuery::Buckets(query), ROOT_TIMEOUT);
     match answer.await.map_err(|error| root_unavailable(&error))? {
         RootAnswer::Buckets(page) => Ok(page),
-        _ => Ok(BucketPage::default()),
+        _ => Err(unavailable("the root did not list the buckets")),
     }
 }
 
@@ -257,8 +253,6 @@ impl Catalog {
 
     pub(super) async fn set_account(&self, mut account: Account) -> Result<(), ObjectError> {
         let control = self.control().await?;
-        // The root itself takes a record of any table.
-        control.check_level(LEVEL_OBJECTS).await.map_err(failed)?;
         (control.wrap_account(&mut account.record).await).map_err(failed)?;
         let value = encode(&account.record).to_vec();
         if value.len() > RECORD_VALUE_BYTES_MAX {

@@ -11,10 +11,9 @@ use bytes::Bytes;
 use hedgerow_env::metrics::Counter;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Backoff, Env, NodeId, VirtualDiskId};
-use hedgerow_net::Directory;
 use hedgerow_protocol::{
-    BucketEntry, IoStage, LEVEL_CLUSTERED, ObjectAction, ObjectError, ObjectReply, QosLimits,
-    RequestTrace, TransferId,
+    BucketEntry, IoStage, ObjectAction, ObjectError, ObjectReply, QosLimits, RequestTrace,
+    TransferId,
 };
 
 use super::holder::Holder;
@@ -38,7 +37,6 @@ pub(super) struct Router {
     peers: Peers,
     hints: Mutex<BTreeMap<VirtualDiskId, NodeId>>,
     running: Arc<Running>,
-    directory: Arc<Directory>,
     direct_bytes: Counter,
 }
 
@@ -51,7 +49,6 @@ impl Router {
             peers,
             hints: Mutex::default(),
             running: Arc::clone(parts.running),
-            directory: Arc::clone(parts.groups.directory()),
             direct_bytes: parts.env.metrics().counter(
                 "hedgerow_object_direct_bytes_total",
                 "Bytes of objects that this proxy stored itself, for buckets that another holds.",
@@ -117,9 +114,7 @@ impl Router {
         (stage, piece): (TransferId, u32),
         data: &Bytes,
     ) -> Result<bool, ObjectError> {
-        let can_lend = self.directory.view().state.feature_level >= LEVEL_CLUSTERED;
-        let proxy = self.running.proxy().filter(|_| can_lend);
-        let (Some(proxy), Ok(length)) = (proxy, u32::try_from(data.len())) else {
+        let (Some(proxy), Ok(length)) = (self.running.proxy(), u32::try_from(data.len())) else {
             return Ok(false);
         };
         let lend = ObjectAction::Lend {

@@ -15,7 +15,7 @@ use hedgerow_env::{Env, NodeId, VirtualDiskId};
 use hedgerow_namespace::files::{FileError, FormerGateway, Forwarded, RemoteHolder};
 use hedgerow_net::{CallError, CallOptions, Directory, Message, Peer, RefusalCode, ServiceId};
 use hedgerow_protocol::{
-    LEVEL_FORWARDING, Liveness, SERVICE_SHARES, ShareForward, ShareForwardReply, decode, encode,
+    Liveness, SERVICE_SHARES, ShareForward, ShareForwardReply, decode, encode,
 };
 use hedgerow_proxy::Proxy;
 use tokio::sync::Semaphore;
@@ -70,11 +70,6 @@ impl Relay {
                 &[],
             ),
         })
-    }
-
-    /// Whether the cluster's feature level allows forwarding.
-    pub(super) fn is_allowed(&self) -> bool {
-        self.feature_level() >= LEVEL_FORWARDING
     }
 
     pub(super) fn feature_level(&self) -> u16 {

@@ -6,13 +6,13 @@
 use hedgerow_disk::superblock::SuperblockError;
 use hedgerow_disk::{Store, descriptors};
 use hedgerow_env::{ByteCount, DiskError, Env, OpenMode, event};
-use hedgerow_protocol::{LEVEL_COUNTERS, Residence};
+use hedgerow_protocol::Residence;
 
 use super::list::Listed;
 
 /// The value of the superblock that names the directory, unless that is the usual one.
 const KEY: &[u8] = b"pages.directory";
-/// The value that is there once the cluster has a level that keeps out builds which would not look on flash.
+/// The value that is there once the cluster is migrated, which keeps out builds which would not look on flash.
 const MAY_LEAVE_KEY: &[u8] = b"pages.may-leave";
 /// A file by which two paths show to be one directory.
 const PROBE_NAME: &str = "probe";
@@ -100,10 +100,10 @@ async fn is_there_already(env: &Env, from: &str, to: &str) -> Result<bool, DiskE
     Ok(seen?.iter().any(|name| name == PROBE_NAME))
 }
 
-/// Lets a later start move the metadata, once the cluster has the level for that.
-pub(super) async fn note_level(system: &Store, feature_level: u16) {
+/// Lets a later start move the metadata, now that the cluster is migrated.
+pub(super) async fn note_migrated(system: &Store) {
     let superblock = system.superblock();
-    if feature_level >= LEVEL_COUNTERS && !superblock.has_value(MAY_LEAVE_KEY) {
+    if !superblock.has_value(MAY_LEAVE_KEY) {
         // The next report tries again.
         let noted = superblock.update(|it| it.values.insert(MAY_LEAVE_KEY.to_vec(), Vec::new()));
         drop(noted.await);

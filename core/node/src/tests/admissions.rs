@@ -114,17 +114,6 @@ async fn a_client_that_stopped_answering_is_reported_until_it_logs_out_or_an_hou
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_feature_level_1_nobody_is_reported_or_barred() {
-    let stage = Stage::set().await;
-    stage.with(|state| state.is_old = true);
-    let (_volumes, catalog, _session) = connected(&stage).await;
-    stage.second().await;
-    recreate(&stage);
-    assert_eq!(refusal(&catalog, "host").await, None);
-    assert!(stage.with(|state| state.reports.is_empty()));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_disk_shows_its_assigned_identity_and_an_old_one_keeps_its_own() {
     let family_and_disk = [0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 1];
     for (assigned, shown) in [(Some([7; 16]), [7; 16]), (None, family_and_disk)] {

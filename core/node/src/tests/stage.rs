@@ -15,9 +15,10 @@ use hedgerow_net::{
 };
 use hedgerow_protocol::{
     ClientReport, DiskEntries, DiskEntry, DiskRecord, Extensions, Grant, GroupBody, GroupReply,
-    GroupRequest, MapExtent, MapTarget, MapView, ROOT_GROUP, RootAnswer, RootCommand, RootOutcome,
-    RootQuery, RootReply, RootRequest, SERVICE_GROUP, ShardCommand, ShardOutcome, ShardRefusal,
-    ShardReply, ShardRequest, ShardTable, decode, encode,
+    GroupRequest, MapExtent, MapTarget, MapView, PathAnswer, PathCommand, PathQuery, PortalRecord,
+    PortalTable, ROOT_GROUP, RootAnswer, RootCommand, RootOutcome, RootQuery, RootReply,
+    RootRequest, SERVICE_GROUP, ShardCommand, ShardOutcome, ShardRefusal, ShardReply, ShardRequest,
+    ShardTable, decode, encode,
 };
 use hedgerow_proxy::{Proxy, ProxyConfig, Volumes};
 
@@ -35,9 +36,7 @@ pub(super) fn demo() -> DiskRecord {
 pub(super) struct State {
     /// The disk list; none: the root does not give it.
     pub(super) listed: Option<Vec<DiskRecord>>,
-    /// The cluster is at feature level 1.
-    pub(super) is_old: bool,
-    /// What every listed disk has at level 2.
+    /// The identity of every listed disk.
     pub(super) identity: Option<[u8; 16]>,
     /// Every listed disk refuses writes.
     pub(super) is_read_only: bool,
@@ -62,6 +61,7 @@ pub(super) struct State {
     pub(super) floor: Generation,
     /// The shard does not tell which containers there are to fence.
     pub(super) hides_containers: bool,
+    portals: PortalTable,
     /// Commits that took effect.
     pub(super) commits: u32,
     /// What resizes are answered, and how many were asked for.
@@ -99,6 +99,9 @@ impl State {
                 RootReply::Outcomes(commands.iter().map(|one| self.decide(one)).collect())
             }
             RootRequest::Query(RootQuery::Table) => RootReply::Answer(RootAnswer::Table(table())),
+            RootRequest::Query(RootQuery::Paths(PathQuery::Portals)) => {
+                RootReply::Answer(RootAnswer::Paths(PathAnswer::Portals(self.portals.clone())))
+            }
             RootRequest::Query(RootQuery::Entries { name: None }) if self.listed.is_some() => {
                 self.lists += 1;
                 RootReply::Answer(RootAnswer::Entries(self.entries()))
@@ -142,7 +145,7 @@ impl State {
             entry
         };
         let mut entries = DiskEntries {
-            feature_level: if self.is_old { 1 } else { 2 },
+            feature_level: hedgerow_protocol::OLDEST_SERVING_LEVEL,
             entries: self.listed.iter().flatten().map(entry).collect(),
             extensions: Extensions::default(),
         };
@@ -170,6 +173,14 @@ impl State {
             }
             RootCommand::ReportClients(report) => {
                 self.reports.insert(report.disk, report.clone());
+                RootOutcome::Done
+            }
+            RootCommand::Paths(PathCommand::SetPortal { node, portal }) => {
+                self.portals.records = vec![PortalRecord {
+                    node: *node,
+                    port: 1,
+                    portal: portal.clone(),
+                }];
                 RootOutcome::Done
             }
             RootCommand::Renew(_) => RootOutcome::Renewed { renewed_at: 1 },

@@ -1,5 +1,5 @@
-//! This node as a watcher of its peers, and as the reporter of its own stores. Both begin at
-//! feature level 3 (`docs/protocol/watching.md`).
+//! This node as a watcher of its peers, and as the reporter of its own stores. Both begin once
+//! the cluster is migrated (`docs/protocol/watching.md`).
 //!
 //! `watcher` decides what to report of peers, `slowness` which of them are slow, `clocks` which
 //! of their clocks count, and `stores` what to report of this node's stores. This file sends the

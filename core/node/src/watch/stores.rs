@@ -142,10 +142,7 @@ pub(crate) async fn keep_reported(
             continue;
         }
         let state = view.state;
-        stores.note_level(state.feature_level).await;
-        if !state.can_heal() {
-            continue;
-        }
+        stores.note_migrated().await;
         for store in &listed {
             // A suspect store gets few writes, and only a write shows whether it is still slow.
             let row = state.store(store.id());

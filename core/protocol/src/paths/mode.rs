@@ -105,16 +105,15 @@ impl DiskRecord {
     /// The one of `ports` that multipath hosts of this clustered disk should use: that of the live
     /// node which has held it longest. `None` if all ports are equally good.
     ///
-    /// The root keeps the holders in that order from feature level 24 on. Hosts that log in later read
-    /// through every path once, which must not draw them away from the node that the others use.
+    /// The root keeps the holders in that order. Hosts that log in later read through every path once,
+    /// which must not draw them away from the node that the others use.
     #[must_use]
-    pub fn optimized_port(&self, ports: &[DiskPort], feature_level: u16) -> Option<u16> {
+    pub fn optimized_port(&self, ports: &[DiskPort]) -> Option<u16> {
         let port_of = |node: NodeId| {
             let mut live = ports.iter().filter(|it| it.state != PortState::Unavailable);
             Some(live.find(|it| it.nodes.contains(&node))?.port)
         };
-        let is_steered = self.policy.clustered && feature_level >= crate::LEVEL_SOLE_HOLDER;
-        let holders = self.attachments.iter().filter(|_| is_steered);
+        let holders = self.attachments.iter().filter(|_| self.policy.clustered);
         holders.map(|held| held.session.node).find_map(port_of)
     }
 }

@@ -3,16 +3,14 @@
 //! Invariants: a merge is a relocation, and changes no contents; it gives way to the removal of garbage,
 //! keeps to the operator's limit, and stops while a store of its container is nearly full; a group of
 //! which a part cannot be read is not written at all, so damage causes no rewriting.
-//! Does not: choose ranges (the shard does), or run below feature level 7.
+//! Does not: choose ranges (the shard does).
 
 use std::sync::Arc;
 
 use futures_util::future::join;
-use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerId, Env, LayerId, Phase, Sequence};
+use hedgerow_env::{BLOCK_UNIT_BYTES, ContainerId, LayerId, Phase, Sequence};
 use hedgerow_net::GroupClient;
-use hedgerow_protocol::{
-    LEVEL_COMPRESSED_GRAINS, LEVEL_STAGING, MapView, ShardReply, ShardRequest, Version,
-};
+use hedgerow_protocol::{MapView, ShardReply, ShardRequest, Version};
 
 use super::Mover;
 use super::pack::pack;
@@ -38,11 +36,6 @@ pub(crate) enum Merged {
     Failed,
 }
 
-/// Whether this node merges, and the cluster understands it.
-pub(crate) fn can_merge(env: &Env, groups: &GroupClient) -> bool {
-    env.tuning().merge_blobs && groups.directory().view().state.feature_level >= LEVEL_STAGING
-}
-
 pub(crate) fn scattered_request(
     container: ContainerId,
     layer: LayerId,
@@ -56,26 +49,20 @@ pub(crate) fn scattered_request(
     }
 }
 
-/// Nothing is merged from this fill level on: the rest is for clients.
+/// Nothing is merged from this fill level on: the rest is for clients. Stores free every grain that a
+/// step has moved, so a merge takes room only for a moment.
 const MERGE_PERCENT_MAX: u8 = 97;
-/// The same where a merge may leave garbage that only compaction frees.
-const WHOLE_UNITS_PERCENT_MAX: u8 = 85;
 
 /// Whether the stores of the blobs in `listed` have room for a merge.
 pub(crate) fn has_room(groups: &GroupClient, listed: &MapView) -> bool {
     let state = groups.directory().view().state;
-    // Where stores free every grain that a step has moved, it takes room only for a moment, and frees metadata.
-    let limit_percent = match state.feature_level >= LEVEL_COMPRESSED_GRAINS {
-        true => MERGE_PERCENT_MAX,
-        false => WHOLE_UNITS_PERCENT_MAX,
-    };
     let members = listed
         .placements
         .iter()
         .flat_map(|(_, placement)| placement.writable());
     members
         .filter_map(|it| state.store(it.store))
-        .all(|it| it.used_percent < limit_percent)
+        .all(|it| it.used_percent < MERGE_PERCENT_MAX)
 }
 
 impl Mover {
@@ -127,9 +114,6 @@ impl Mover {
     }
 
     fn plan_merge(&self) -> Option<(Arc<Container>, MergeStep)> {
-        if !can_merge(&self.env, &self.groups) {
-            return None;
-        }
         let (now, writer) = (self.env.now(), self.lease.writer());
         let known = self.containers.known();
         let unsettled = |index| {

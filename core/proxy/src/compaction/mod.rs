@@ -24,7 +24,7 @@ use hedgerow_net::GroupClient;
 pub(crate) use self::budget::Budget;
 pub use self::budget::SharedLimit;
 pub(crate) use self::flatten::{chain_of, inherited};
-pub(crate) use self::merge::{Merged, can_merge, has_room, scattered_request};
+pub(crate) use self::merge::{Merged, has_room, scattered_request};
 pub(crate) use self::relocate::{ASK_TIMEOUT, count_garbage};
 use crate::container::Containers;
 use crate::error::IoError;

@@ -345,7 +345,7 @@ impl Mover {
                 layer,
                 first_block: from.first_block,
             },
-            Some(_) if crowding > Crowding::Roomy && self.lease.has_grains() => {
+            Some(_) if crowding > Crowding::Roomy => {
                 ShardRequest::History(HistoryQuery::SparseBelow {
                     container: container.id,
                     layer,

@@ -6,12 +6,12 @@
 use futures_util::future::join;
 use hedgerow_env::{ContainerId, LayerId, Sequence, WriterId};
 use hedgerow_protocol::{
-    DamageAnswer, DamageQuery, LEVEL_CORRUPTION, RootAnswer, RootQuery, ShardReply, ShardRequest,
-    SnapshotAnswer, SnapshotQuery, Version,
+    DamageAnswer, DamageQuery, RootAnswer, RootQuery, ShardReply, ShardRequest, SnapshotAnswer,
+    SnapshotQuery, Version,
 };
 
 use super::{Compactor, DetachedDisk, STEP_TIMEOUT};
-use crate::compaction::{ASK_TIMEOUT, Merged, can_merge, has_room, scattered_request};
+use crate::compaction::{ASK_TIMEOUT, Merged, has_room, scattered_request};
 use crate::error::{CompactError, IoError, interrupted};
 use crate::pacing::MergeStep;
 
@@ -29,7 +29,7 @@ impl Compactor {
         &self,
         container: ContainerId,
     ) -> Result<Option<u32>, CompactError> {
-        if !can_merge(&self.env, &self.groups) {
+        if !self.env.tuning().merge_blobs {
             return Ok(None);
         }
         let Some(layer) = self.layer_of(container).await? else {
@@ -71,10 +71,6 @@ impl Compactor {
 
     /// Fails while the write log of `detached` is open.
     async fn check_replayed(&self, detached: &DetachedDisk) -> Result<(), CompactError> {
-        // Nodes below that level cannot be asked.
-        if self.groups.directory().view().state.feature_level < LEVEL_CORRUPTION {
-            return Ok(());
-        }
         let log = detached.containers.log().id;
         let request = ShardRequest::Damage(Box::new(DamageQuery::Log(log)));
         let group = self.shard_of(log)?;

@@ -26,7 +26,7 @@ use hedgerow_protocol::{
 
 pub use self::flatten::{FlattenProgress, Flattened};
 use crate::cipher::{HeldKeys, Keys};
-use crate::compaction::{Budget, Mover, SharedLimit, can_merge, count_garbage};
+use crate::compaction::{Budget, Mover, SharedLimit, count_garbage};
 use crate::container::Containers;
 use crate::error::{AttachError, CompactError, IoError, interrupted};
 use crate::lease::{DiskLease, grant_of};
@@ -217,7 +217,7 @@ impl Compactor {
     ) -> Result<Compacted, CompactError> {
         let scattered = match has_compactor {
             // The fence is due anyway, and a recovery may be waiting for it.
-            true => Ok(can_merge(&self.env, &self.groups).then_some(0)),
+            true => Ok(self.env.tuning().merge_blobs.then_some(0)),
             false => self.find_scattered(container).await,
         };
         let is_due = has_compactor || matches!(scattered, Ok(Some(_)));

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, GroupId, Phase};
 use hedgerow_protocol::{
-    DedupCommand, GrainSet, LEVEL_GRAINS, Located, PinBlobs, ShardCommand, ShardOutcome, hooks_of,
+    DedupCommand, GrainSet, Located, PinBlobs, ShardCommand, ShardOutcome, hooks_of,
 };
 
 use super::cache::Indexed;
@@ -33,26 +33,16 @@ pub(super) struct Pins {
 /// Where the pinned blobs are, and the grains that each pin keeps.
 pub(super) type Pinned = (Located, BTreeMap<BlobName, GrainSet>);
 
-/// The answer to a [`Dedup::pin_command`] for `wanted`.
-pub(super) fn pinned(outcome: ShardOutcome, wanted: Vec<(BlobName, GrainSet)>) -> Option<Pinned> {
-    match outcome {
-        ShardOutcome::Pinned(located) => {
-            let granted = wanted
-                .into_iter()
-                .filter(|(blob, _)| !located.missing.contains(blob));
-            let granted = granted.collect();
-            Some((*located, granted))
-        }
-        ShardOutcome::PinnedGrains(located, granted) => {
-            let granted = granted.into_iter().map(|one| (one.blob, one.grains));
-            Some((*located, granted.collect()))
-        }
-        _ => None,
-    }
+/// The answer to a [`Dedup::pin_command`].
+pub(super) fn pinned(outcome: ShardOutcome) -> Option<Pinned> {
+    let ShardOutcome::PinnedGrains(located, granted) = outcome else {
+        return None;
+    };
+    let granted = granted.into_iter().map(|one| (one.blob, one.grains));
+    Some((*located, granted.collect()))
 }
 
 impl Dedup {
-    /// Below feature level 12 it pins whole blobs.
     pub(super) fn pin_command(
         &self,
         (by, copies): (BlobName, u8),
@@ -65,12 +55,7 @@ impl Dedup {
             copies,
             blobs,
         });
-        ShardCommand::Dedup(
-            match self.groups.directory().view().state.feature_level >= LEVEL_GRAINS {
-                true => DedupCommand::PinGrains(pin, grains),
-                false => DedupCommand::Pin(pin),
-            },
-        )
+        ShardCommand::Dedup(DedupCommand::PinGrains(pin, grains))
     }
 
     /// Pins the sources of `matches`. After a refusal it looks for others once: compaction may have
@@ -165,7 +150,7 @@ impl Dedup {
                 follow(&self.env, &self.groups, &refusal).await;
                 None
             }
-            outcome => pinned(outcome, wanted),
+            outcome => pinned(outcome),
         }
     }
 
@@ -181,7 +166,7 @@ impl Dedup {
             let proposing = self.transport.propose(group, self.pin_command(by, &blobs));
             let outcome = self.env.timeout(SHARD_TIMEOUT, proposing).await;
             let outcome = outcome.ok().and_then(Result::ok);
-            let answer = outcome.and_then(|outcome| pinned(outcome, blobs.clone()));
+            let answer = outcome.and_then(pinned);
             let (_, granted) = answer.unwrap_or_default();
             let is_granted = |(blob, grains): &&(BlobName, GrainSet)| {
                 (granted.get(blob)).is_some_and(|has| grains.without(has).is_empty())

@@ -36,11 +36,6 @@ impl DiskLease {
         self.with_policy(|known| known.policy.clone())
     }
 
-    /// Whether the cluster is known to be at the feature level that has grains.
-    pub(crate) fn has_grains(&self) -> bool {
-        self.groups.directory().view().state.feature_level >= hedgerow_protocol::LEVEL_GRAINS
-    }
-
     pub(crate) fn codec(&self) -> Codec {
         self.with_policy(|known| known.codec)
     }

@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::{Either, select, try_join_all};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerIndex, Sequence};
-use hedgerow_protocol::{IoStage, LEVEL_WRITE_LOG};
+use hedgerow_protocol::IoStage;
 use tokio::sync::oneshot;
 
 use super::DiskLog;
@@ -45,15 +45,7 @@ impl Drop for Zeroing<'_> {
 }
 
 impl DiskLog {
-    /// Whether writes may be logged. A build below that feature level could not replay the log after
-    /// a roll-back.
-    fn may_log(&self) -> bool {
-        let level = self.groups.directory().view().state.feature_level;
-        self.is_enabled && level >= LEVEL_WRITE_LOG
-    }
-
-    /// Whether it replays a former holder's log. That does not depend on the feature level, which a
-    /// proxy may learn late.
+    /// Whether it may log writes, and replays a former holder's log.
     pub(crate) fn is_enabled(&self) -> bool {
         self.is_enabled
     }
@@ -163,7 +155,7 @@ impl DiskLog {
         data: &Bytes,
         trace: &Trace,
     ) -> Result<bool, IoError> {
-        let is_wanted = self.env.tuning().parallel_commits && self.may_log();
+        let is_wanted = self.env.tuning().parallel_commits && self.is_enabled;
         if !is_wanted || data.len() > self.write_bytes_max || !self.is_replayed() {
             return Ok(false);
         }

@@ -251,22 +251,16 @@ impl Pacing {
         })
     }
 
-    /// Tells the pacer how full the stores are. Below feature level 12 a disk with history keeps the
-    /// usual threshold, since the listing of its rows has no other.
+    /// Tells the pacer how full the stores are.
     fn update_crowding(&self, now: Instant) {
         let is_due = self.with(|state| state.crowding_due <= now);
         if !is_due {
             return;
         }
         let cluster = self.groups.directory().view().state;
-        if cluster.feature_level < hedgerow_protocol::LEVEL_STAGING {
-            return;
-        }
         let containers = self.containers.known();
         let placements = containers.iter().filter_map(|one| one.placement());
         let crowding = placements.map(|one| Crowding::of(&cluster, &one)).max();
-        let crowding =
-            crowding.filter(|_| self.lease.lineage().is_none() || self.lease.has_grains());
         self.with(|state| {
             state.pacer.set_crowding(crowding.unwrap_or_default());
             state.crowding_due = now + CROWDING_PERIOD;

@@ -5,8 +5,7 @@
 
 use hedgerow_env::{NodeId, PlacementEpoch};
 use hedgerow_protocol::{
-    ClusterView, LEVEL_STAGING, Liveness, Placement, PlacementRule, Quorum, RangeMember,
-    WriteTarget, range_quorum,
+    ClusterView, Liveness, Placement, PlacementRule, Quorum, RangeMember, WriteTarget, range_quorum,
 };
 
 use super::Placer;
@@ -43,7 +42,7 @@ impl Placer {
         placement: &Placement,
     ) -> Option<(PlacementEpoch, Vec<RangeMember>, Quorum)> {
         let view = self.groups.directory().view();
-        if view.state.feature_level < LEVEL_STAGING || placement.write_quorum < 2 {
+        if placement.write_quorum < 2 {
             return None;
         }
         let (stores, nodes): (Vec<_>, Vec<_>) = placement

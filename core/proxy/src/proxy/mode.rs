@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use hedgerow_env::{Phase, VirtualDiskId, event};
-use hedgerow_protocol::{AttachMode, DiskEntries, DiskEntry, LEVEL_SOLE_HOLDER};
+use hedgerow_protocol::{AttachMode, DiskEntries, DiskEntry};
 
 use super::Proxy;
 use super::mode_policy::{Listing, ModePolicy};
@@ -84,8 +84,7 @@ impl Proxy {
             disks.retain(|disk| disk.lease().policy().clustered);
             let held = |id: &VirtualDiskId| self.0.session.unreleased(*id).is_some();
             self.0.modes.policies().retain(|id, _| held(id));
-            let level = self.groups().directory().view().state.feature_level;
-            if disks.is_empty() || level < LEVEL_SOLE_HOLDER {
+            if disks.is_empty() {
                 list = None;
                 continue;
             }

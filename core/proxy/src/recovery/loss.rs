@@ -1,12 +1,12 @@
 //! A recovery that leaves writes out: whether an operator allows that, and the record behind the alert.
 //!
-//! Invariant: from feature level 24 on, the root has that record before the range is closed.
+//! Invariant: the root has that record before the range is closed.
 
 use hedgerow_env::{StoreId, event};
 use hedgerow_protocol::{
-    DamageAnswer, DamageQuery, LEVEL_CORRUPTION, MissingWrites, RangeId, RecordChange, RecordQuery,
-    RecordTable, RefusalKind, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal,
-    ShardReply, ShardRequest, encode,
+    DamageAnswer, DamageQuery, MissingWrites, RangeId, RecordChange, RecordQuery, RecordTable,
+    RefusalKind, RootAnswer, RootCommand, RootOutcome, RootQuery, RootRefusal, ShardReply,
+    ShardRequest, encode,
 };
 
 use super::seals::Seals;
@@ -31,7 +31,7 @@ impl RangeRecovery<'_> {
             state.is_removed_store(store)
                 || state.store(store).is_some_and(|it| it.failure.is_some())
         };
-        if state.feature_level < LEVEL_CORRUPTION || !seals.is_final(is_gone) {
+        if !seals.is_final(is_gone) {
             return false;
         }
         let Some(group) = self.lease.group_of(self.container) else {
@@ -51,8 +51,7 @@ impl RangeRecovery<'_> {
     /// already names the disks whose ranges it has opened.
     pub(super) async fn record_loss(&self) -> Result<(), Unfinished> {
         let (env, groups) = (self.env, self.groups);
-        let is_due = groups.directory().view().state.feature_level >= LEVEL_CORRUPTION
-            && self.unrecovered.range.id.number != RangeId::DOUBTFUL;
+        let is_due = self.unrecovered.range.id.number != RangeId::DOUBTFUL;
         let Some(reason) = self.loss.get().filter(|_| is_due) else {
             return Ok(());
         };

@@ -11,7 +11,7 @@ use crate::timeouts::BACKOFF;
 
 impl Session {
     /// Unlike [`crate::Proxy::detach`] it waits for no shard. Returns once the root has answered, or the
-    /// lease has ended. It needs feature level 21.
+    /// lease has ended.
     pub(crate) async fn abandon_disk(&self, disk: &VirtualDisk) {
         let session = self.id();
         disk.lose("no request succeeds at this node");

@@ -202,7 +202,6 @@ async fn concurrent_writes_share_a_blob_and_each_reads_back_from_its_own_unit() 
 
 #[tokio::test(start_paused = true)]
 async fn a_range_in_many_blobs_takes_one_request_and_what_that_lacks_is_read_alone() {
-    use hedgerow_protocol::LEVEL_READ_MANY;
     let test = Recorded::set(Tuning::default()).await;
     for index in [4, 1, 5, 0, 2, 3] {
         test.write(index).await.unwrap();
@@ -216,8 +215,6 @@ async fn a_range_in_many_blobs_takes_one_request_and_what_that_lacks_is_read_alo
         );
         test.seen(|seen| std::mem::take(&mut seen.reads))
     };
-    assert_eq!(requests().await, [1; 6], "below the feature level");
-    (test.stage).change_cluster(|state| state.feature_level = LEVEL_READ_MANY);
     assert_eq!(requests().await, [6]);
     test.seen(|seen| seen.ignores_next = true);
     assert_eq!(requests().await, [6, 6], "hedged as a whole");

@@ -103,7 +103,7 @@ impl Played {
             entry.options.extensions.set(TAG_READ_ONLY, Vec::new());
         }
         DiskEntries {
-            feature_level: 5,
+            feature_level: hedgerow_protocol::OLDEST_SERVING_LEVEL,
             entries: vec![entry],
             extensions: Extensions::default(),
         }

@@ -77,11 +77,15 @@ impl Stage {
     /// Stores take 10 ms for a read and for a write, so a move takes 20 ms.
     pub(super) async fn with_garbage(moves: u32) -> Self {
         let stage = Self::set().await;
-        stage.other.with(|state| {
+        stage.play_garbage(moves);
+        stage
+    }
+
+    pub(super) fn play_garbage(&self, moves: u32) {
+        self.other.with(|state| {
             state.compaction.moves_left = Some(moves);
             state.store_delay = Duration::from_millis(10);
         });
-        stage
     }
 
     fn limit(&self, bytes_per_second: u64) {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use hedgerow_env::Tuning;
-use hedgerow_protocol::{ClusterState, LEVEL_FAN_OUT};
 
 use super::batches::{BLOCK, Recorded, contents};
 use super::*;
@@ -64,11 +63,6 @@ async fn three_members() -> (Recorded, Arc<Mutex<Script>>) {
     topology.index += 1;
     let directory = test.stage.proxy.groups().directory();
     directory.learn_topology(topology);
-    directory.learn_state(ClusterState {
-        index: 1,
-        feature_level: LEVEL_FAN_OUT,
-        ..ClusterState::default()
-    });
     for index in 0..8 {
         let container = test.disk.containers().get(ContainerIndex(index));
         container.with(|state| state.placements.insert(container.id, placement.clone()));

@@ -1,9 +1,6 @@
 //! Merging of attached and of detached disks, and compaction of crowded stores.
 
-use hedgerow_protocol::{
-    ClusterState, DamageAnswer, LEVEL_CORRUPTION, LEVEL_STAGING, SnapshotAnswer, SnapshotQuery,
-    StoreStatus,
-};
+use hedgerow_protocol::{ClusterState, DamageAnswer, SnapshotAnswer, SnapshotQuery, StoreStatus};
 
 use super::*;
 use crate::Compacted;
@@ -73,9 +70,9 @@ impl Other {
 impl Stage {
     /// A merge takes 20 ms.
     async fn with_scattered(groups: u32) -> Self {
-        let stage = Self::with_garbage(0).await;
+        let stage = Self::set_merging(MemoryNetwork::new(3).env(), true).await;
+        stage.play_garbage(0);
         stage.other.with(|state| state.merging.groups_left = groups);
-        stage.change_cluster(|state| state.feature_level = LEVEL_STAGING);
         stage
     }
 
@@ -145,27 +142,18 @@ async fn merging_keeps_to_the_operators_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_merged_below_level_7_or_on_tight_stores_which_count_more_as_garbage() {
+async fn nothing_is_merged_on_nearly_full_stores_which_count_more_as_garbage() {
     let stage = Stage::with_scattered(1).await;
-    stage.change_cluster(|state| state.feature_level = LEVEL_STAGING - 1);
-    stage.fill_stores(90);
+    stage.fill_stores(97);
     let disk = stage.attach().await;
     stage.seconds(20).await;
-    assert_eq!(stage.other.with(|state| state.merging.questions), 0);
-    assert!(
-        stage
-            .other
-            .with(|state| state.merging.live_percents.is_empty())
-    );
-
-    stage.change_cluster(|state| state.feature_level = LEVEL_STAGING);
     disk.zero(0, 4096, OperationTag(1)).await.unwrap();
     stage.seconds(20).await;
     assert_eq!(stage.groups_left(), 1);
     let thresholds = stage
         .other
         .with(|state| state.merging.live_percents.clone());
-    assert_eq!(thresholds, [80].into());
+    assert_eq!(thresholds, [90].into());
 
     stage.fill_stores(60);
     stage.seconds(20).await;
@@ -176,7 +164,7 @@ async fn nothing_is_merged_below_level_7_or_on_tight_stores_which_count_more_as_
 async fn a_detached_disk_is_merged_when_there_is_room_and_else_costs_no_log_entry() {
     let stage = Stage::with_scattered(1).await;
     let compactor = stage.proxy.compactor();
-    stage.fill_stores(90);
+    stage.fill_stores(97);
     let refused = compactor.compact(container(0), false).await.unwrap_err();
     assert!(refused.to_string().contains("nearly full"), "{refused}");
     assert_eq!(stage.log(), [""; 0]);
@@ -191,7 +179,6 @@ async fn a_detached_disk_is_merged_when_there_is_room_and_else_costs_no_log_entr
 #[tokio::test(start_paused = true)]
 async fn a_detached_disk_is_not_merged_before_its_write_log_is_replayed() {
     let stage = Stage::with_scattered(1).await;
-    stage.change_cluster(|state| state.feature_level = LEVEL_CORRUPTION);
     for (open_log, groups_left) in [(Some(Generation(1)), 1), (None, 0)] {
         stage.other.with(|state| state.merging.open_log = open_log);
         let compacted = stage.proxy.compactor().compact(container(0), false).await;
@@ -226,9 +213,8 @@ async fn a_holder_reports_a_group_that_it_cannot_read_and_merges_it_after_its_re
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_well_filled_store_is_merged_where_every_grain_can_be_freed() {
+async fn a_well_filled_store_is_merged_up_to_the_limit() {
     let stage = Stage::with_scattered(1).await;
-    stage.change_cluster(|state| state.feature_level = hedgerow_protocol::LEVEL_COMPRESSED_GRAINS);
     for (used_percent, groups_left) in [(97, 1), (96, 0)] {
         stage.fill_stores(used_percent);
         let compacted = stage.proxy.compactor().compact(container(0), false).await;

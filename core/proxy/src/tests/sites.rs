@@ -184,6 +184,9 @@ impl Service for Cluster {
             let reply = Message::new(encode(&self.group(body)), Bytes::new());
             return Box::pin(async move { Ok(reply) });
         }
+        if let Some(refusal) = refuse_many(&request) {
+            return Box::pin(async { Ok(refusal) });
+        }
         let Some((delay, reply, payload)) = self.store(&request) else {
             return Box::pin(std::future::pending());
         };

@@ -1,6 +1,6 @@
 //! Jobs that meet blobs which are corrupt in every copy, or whose holders are gone.
 
-use hedgerow_protocol::{CodingCursor, CodingJob, ConditionCause, GarbageCount, LEVEL_STAGING};
+use hedgerow_protocol::{CodingCursor, CodingJob, ConditionCause, GarbageCount};
 
 use super::*;
 use crate::Compacted;
@@ -140,7 +140,6 @@ async fn a_pass_goes_on_behind_a_blob_whose_holders_are_gone() {
 #[tokio::test(start_paused = true)]
 async fn a_corrupt_blob_does_not_keep_a_full_store_from_freeing_the_next() {
     let stage = Stage::with_unreadable(|played| played.corrupt = [1].into()).await;
-    stage.change_cluster(|state| state.feature_level = LEVEL_STAGING);
     stage.fill_stores(100);
     // Its first count is made before the placement is known, and so as on a roomy store.
     let pages = stage.unreadable(|played| std::mem::replace(&mut played.pages, vec![vec![]]));

@@ -32,7 +32,7 @@ pub(super) struct Ports(Mutex<KnownPorts>);
 
 #[derive(Default)]
 struct KnownPorts {
-    /// `None` below feature level 10, and on a node without a portal.
+    /// `None` on a node without a portal.
     portals: Option<Arc<Portals>>,
     /// The holder and the user in the last list.
     listed: (Option<NodeId>, Option<NodeId>),
@@ -136,7 +136,7 @@ impl Volume {
         let mut state = self.ports.state();
         let Portals { table, dedicated } = &**state.portals.as_ref()?;
         let mut ports = table.ports_of(&record, state.user, dedicated, &cluster);
-        let optimized_port = record.optimized_port(&ports, cluster.state.feature_level);
+        let optimized_port = record.optimized_port(&ports);
         let mut own = ports.remove(ports.iter().position(|one| one.nodes.contains(&node))?);
         // Whatever the cluster thinks of this node, it is answering.
         own.state = match state.user.is_some_and(|user| !own.nodes.contains(&user)) {

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_ports::{BlockDevice, BlockError, Claim, ClaimState};
-use hedgerow_protocol::LEVEL_NVME;
 
 use super::device::Device;
 use super::volume::Volume;
@@ -66,8 +65,7 @@ impl Claim for VolumeClaim {
         let (volume, disk) = (Arc::clone(&self.volume), self.disk.clone());
         volume.stand_by(RESIGN_TIME);
         self.volume.env().spawn("volume-resign", async move {
-            let level = volume.proxy.groups().directory().view().state.feature_level;
-            match level >= LEVEL_NVME && volume.holds(&disk) {
+            match volume.holds(&disk) {
                 true => volume.proxy.current_session().abandon_disk(&disk).await,
                 false => volume.release().await,
             }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Backoff, Instant, NodeId, event};
 use hedgerow_ports::BlockError;
-use hedgerow_protocol::{LEVEL_NVME, PathAction, PathUse};
+use hedgerow_protocol::{PathAction, PathUse};
 
 use super::access_state::PROBE_TIMEOUT;
 use super::volume::{ATTACH_TIMEOUT, Volume};
@@ -169,10 +169,7 @@ impl Volume {
         let until = env.now() + HAND_OVER_TIMEOUT;
         self.ports.hand_overs(|it| it.releases_until = Some(until));
         self.ports.yield_to(to, env.now());
-        let level = self.proxy.groups().directory().view().state.feature_level;
-        if level < LEVEL_NVME {
-            self.release().await;
-        } else if let Some(disk) = self.take_attachment() {
+        if let Some(disk) = self.take_attachment() {
             // A write that hangs here would otherwise keep the disk from every host.
             let detached = env.timeout(RELEASE_TIMEOUT, self.proxy.detach(&disk)).await;
             if !matches!(detached, Ok(Ok(()))) {

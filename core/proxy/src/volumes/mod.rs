@@ -51,9 +51,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::{BoxFuture, Env, VirtualDiskId, event};
-use hedgerow_protocol::{
-    DiskChap, DiskEntries, DiskEntry, DiskState, LEVEL_DISK_OPTIONS, LEVEL_SAFE_DEFAULTS, Portal,
-};
+use hedgerow_protocol::{DiskChap, DiskEntries, DiskEntry, DiskState, LEVEL_SAFE_DEFAULTS, Portal};
 use reports::{LastReport, Reporter};
 use tokio::sync::Notify;
 use volume::Volume;
@@ -105,8 +103,6 @@ struct RegistryState {
     answered: u64,
     /// The revision of the last list. Only a long one has it, and is sent again only if it changes.
     revision: Option<u64>,
-    /// The cluster's feature level allows client reports. Without them nobody is barred.
-    tracks_clients: bool,
     last_reports: BTreeMap<VirtualDiskId, LastReport>,
     /// Disks with options that this release does not know.
     unsupported: BTreeSet<VirtualDiskId>,
@@ -337,7 +333,6 @@ impl Volumes {
     /// Takes in a list. A disk that is gone, or whose name another disk has taken, is withdrawn.
     fn apply(&self, listed: DiskEntries) {
         let mut state = self.state();
-        state.tracks_clients = listed.feature_level >= LEVEL_DISK_OPTIONS;
         state.revision = listed.revision();
         let mut former = std::mem::take(&mut state.volumes);
         let (proxies, node) = (
@@ -384,7 +379,7 @@ impl Volumes {
         state.last_reports.retain(|_, last| !last.is_confirmed);
         for (name, volume) in former {
             event!(self.env(), Info, "volumes", "no longer serving disk {name}");
-            if let Some(report) = volume.withdraw().filter(|_| state.tracks_clients) {
+            if let Some(report) = volume.withdraw() {
                 let is_confirmed = false;
                 let last = LastReport {
                     report,

@@ -1,15 +1,15 @@
 //! Records this node's iSCSI portal in the root, follows the others, and answers their calls.
 //!
-//! Invariant: from feature level 10 on, a list of disks is applied only once the root knows this
-//! portal. So a change of reservations waits for every portal that can hold the disk.
+//! Invariant: a list of disks is applied only once the root knows this portal. So a change of
+//! reservations waits for every portal that can hold the disk.
 
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use hedgerow_env::{BoxFuture, NodeId, event};
 use hedgerow_protocol::{
-    DedicatedProxies, DiskChap, DiskEntries, DiskEntry, Extensions, LEVEL_CLUSTERED, PathAction,
-    PathCall, PathCommand, PathUse, Portal, PortalTable, RootCommand, RootOutcome,
+    DedicatedProxies, DiskChap, DiskEntries, DiskEntry, Extensions, PathAction, PathCall,
+    PathCommand, PathUse, Portal, PortalTable, RootCommand, RootOutcome,
 };
 
 use super::access::Access;
@@ -85,13 +85,8 @@ impl Volumes {
     pub fn withdraw_portal(&self) {
         let this = self.clone();
         self.env().spawn("portal-withdraw", async move {
-            let groups = this.0.proxy.groups();
-            while !this.state().stopped {
-                match groups.feature_level(LIST_TIMEOUT).await {
-                    Ok(level) if level < LEVEL_CLUSTERED => return,
-                    Ok(_) if this.record_portal(None).await.is_some() => return,
-                    Ok(_) | Err(_) => this.env().sleep(LIST_PERIOD).await,
-                }
+            while !this.state().stopped && this.record_portal(None).await.is_none() {
+                this.env().sleep(LIST_PERIOD).await;
             }
         });
     }
@@ -137,7 +132,7 @@ impl Volumes {
             let state = self.state();
             (state.portal.clone(), state.portals.clone())
         };
-        if portal.is_none() || listed.feature_level < LEVEL_CLUSTERED {
+        if portal.is_none() {
             return true;
         }
         let known = known.map(|known| Arc::clone(&known.table));

@@ -76,9 +76,6 @@ impl Volumes {
             if self.state().stopped {
                 return;
             }
-            if !self.state().tracks_clients {
-                continue;
-            }
             let mut due = self.volumes();
             due.retain(|volume| volume.needs_report());
             for some in due.chunks(REPORTS_AT_ONCE) {

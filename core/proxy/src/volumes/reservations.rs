@@ -17,9 +17,7 @@ use hedgerow_env::{BoxFuture, Generation};
 use hedgerow_ports::{
     BlockError, Exclusion, ReservationChange, ReservationGuard, ReservationRecord,
 };
-use hedgerow_protocol::{
-    LEVEL_CLUSTERED, PathCommand, ReservationStatus, RootCommand, StoredReservations,
-};
+use hedgerow_protocol::{PathCommand, ReservationStatus, RootCommand, StoredReservations};
 
 use super::LIST_TIMEOUT;
 use super::exclusion::ExclusionReader;
@@ -45,7 +43,7 @@ pub(super) struct Reservations {
 
 #[derive(Default)]
 struct KnownReservations {
-    /// `None` below feature level 10, and on a node without a portal.
+    /// `None` on a node without a portal.
     record: Option<ReservationRecord>,
     /// What `record` keeps NBD and NVMe hosts from.
     exclusion: Exclusion,
@@ -73,7 +71,7 @@ impl Reservations {
         self.state().record.clone()
     }
 
-    /// Takes in the status from a list of a cluster that stores reservations.
+    /// Takes in the status from a list.
     pub(super) fn listed(&self, status: ReservationStatus, is_strict: bool) {
         let mut state = self.state();
         state.record.get_or_insert_default();
@@ -180,13 +178,10 @@ impl Volume {
             if self.reservations.is_loaded(disk) || active(Mutant::ReservationNotReloaded) {
                 return Some(());
             }
-            // Unlike the query for the record, this one is known at every feature level.
             let listed = (self.proxy.groups()).disk_entries(Some(self.name()), ATTACH_TIMEOUT);
             let listed = listed.await.ok()?;
             let mut versions = listed.entries.iter().map(|one| one.reservations().version);
-            if listed.feature_level >= LEVEL_CLUSTERED
-                && versions.next()? > self.reservations.version()
-            {
+            if versions.next()? > self.reservations.version() {
                 self.fetch_reservations().await?;
             }
             self.reservations.state().loaded_under = Some(disk.record().generation);

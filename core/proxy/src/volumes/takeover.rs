@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::{Generation, Instant, NodeId, event};
-use hedgerow_protocol::{IdleHolder, LEVEL_CLUSTERED, PathAction, PathUse};
+use hedgerow_protocol::{IdleHolder, PathAction, PathUse};
 
 use super::volume::Volume;
 use crate::attachment::VirtualDisk;
@@ -78,8 +78,7 @@ fn activity(disk: &VirtualDisk) -> (Generation, u64) {
 impl Volume {
     /// Asks `holder` for the disk. True if it has released it.
     pub(super) async fn take_if_idle(&self, holder: NodeId) -> bool {
-        let level = self.proxy.groups().directory().view().state.feature_level;
-        if level < LEVEL_CLUSTERED || holder == self.node() || self.clients().is_empty() {
+        if holder == self.node() || self.clients().is_empty() {
             return false;
         }
         let (client, disk) = (self.path_client(), (self.id(), self.name()));

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BLOCK_UNIT_BYTES, BlobName, ContainerId, Scheme, StoreId, aligned_buffer};
 use hedgerow_protocol::{
-    BUCKET_ADDRESS_BYTES, BlobHeader, CommitExtent, CommitTarget, IoStage, LEVEL_COMPRESSED_GRAINS,
-    ManifestChunk, MapTarget, MovedRange, UnitRecord, Version,
+    BUCKET_ADDRESS_BYTES, BlobHeader, CommitExtent, CommitTarget, IoStage, ManifestChunk,
+    MapTarget, MovedRange, UnitRecord, Version,
 };
 
 use super::BlobWriter;
@@ -94,18 +94,15 @@ impl Contents {
 
 impl BlobWriter {
     pub(crate) fn format(&self) -> Format {
-        let (policy, level) = (
-            self.lease.policy(),
-            self.groups.directory().view().state.feature_level,
-        );
+        let policy = self.lease.policy();
         // Whole units compress better, and an object dies whole unless others share parts of it.
         let keeps_units =
             self.lease.record().size_bytes == BUCKET_ADDRESS_BYTES && !policy.deduplication;
         Format {
             compression: policy.compression,
             codec: self.lease.codec(),
-            grains: level >= hedgerow_protocol::LEVEL_GRAINS,
-            compresses_grains: level >= LEVEL_COMPRESSED_GRAINS && !keeps_units,
+            grains: true,
+            compresses_grains: !keeps_units,
             scheme: None,
         }
     }

@@ -19,8 +19,8 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, StoreId};
 use hedgerow_net::{CallOptions, Message, ServiceId};
 use hedgerow_protocol::{
-    HBlockRefusal, HBlockReply, HBlockRequest, IoStage, LEVEL_FAN_OUT, Placement, PlacementMember,
-    SERVICE_HBLOCK, decode, encode,
+    HBlockRefusal, HBlockReply, HBlockRequest, IoStage, Placement, PlacementMember, SERVICE_HBLOCK,
+    decode, encode,
 };
 
 use super::BlobWriter;
@@ -78,7 +78,6 @@ impl BlobWriter {
             || frame.payload.len() <= REMOTE_BYTES_MAX && nearest.has_local_member(placement);
         let healthy = placement.writable().filter(|one| nearest.is_healthy(one));
         self.env.tuning().batch_writes
-            && nearest.view.state.feature_level >= LEVEL_FAN_OUT
             && is_near
             && healthy.count() >= placement.write_quorum.into()
     }

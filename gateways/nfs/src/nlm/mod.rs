@@ -138,10 +138,11 @@ impl Server {
             let noted = self.remounts.tell_holder(peer, files.root().share).await;
             return noted.map_err(|_| Failure::Disconnect);
         }
-        let status = match procedure {
+        let fixed_status = match procedure {
             0 | FREE_ALL => return Ok(()),
-            TEST | LOCK | NM_LOCK | SHARE => DENIED_NOLOCKS,
-            CANCEL | UNLOCK | UNSHARE => GRANTED,
+            TEST | LOCK | CANCEL | UNLOCK => None,
+            NM_LOCK | SHARE => Some(DENIED_NOLOCKS),
+            UNSHARE => Some(GRANTED),
             _ => return Err(Rejection::ProcedureUnavailable.into()),
         };
         let input = &mut Decoder::new(call.arguments.clone());
@@ -149,12 +150,11 @@ impl Server {
         if !peer.is_forwarded() {
             output.opaque(&cookie);
         }
-        let is_served = peer.is_forwarded() || self.shares.has_level_15();
-        if matches!(procedure, TEST | LOCK | CANCEL | UNLOCK) && is_served {
+        if let Some(status) = fixed_status {
+            output.u32(status);
+        } else {
             let request = Request::decode(peer, procedure, input)?;
             output.fixed(&self.run(peer, call, &request).await?);
-        } else {
-            output.u32(status);
         }
         if matches!(procedure, SHARE | UNSHARE) {
             let sequence = 0;

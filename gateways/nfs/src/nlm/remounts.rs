@@ -53,7 +53,7 @@ impl Remounts {
     pub(crate) fn report(self: &Arc<Self>, peer: &Peer, share: VirtualDiskId) {
         let (mut pending, key) = (self.pending(), (peer.address, share));
         pending.retain(|_, turn| turn.strong_count() > 0);
-        if !self.shares.has_level_15() || pending.contains_key(&key) {
+        if pending.contains_key(&key) {
             return;
         }
         let turn = Arc::<Turn>::default();

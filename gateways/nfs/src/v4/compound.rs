@@ -157,10 +157,7 @@ impl<'a> Compound<'a> {
     /// Appends `COMPOUND4res`.
     pub(super) async fn run(mut self, request: &Request) {
         self.minor_version = request.minor_version;
-        let is_served = match request.minor_version {
-            2 => self.server.shares.has_level_15(),
-            other => other == 1,
-        };
+        let is_served = matches!(request.minor_version, 1 | 2);
         let status_mark = self.output.placeholder();
         self.output.opaque(&request.tag);
         let results = self.output.placeholder();

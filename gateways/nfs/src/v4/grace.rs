@@ -178,8 +178,6 @@ struct Present {
 /// The grace period and the client records of one share.
 #[derive(Debug)]
 pub(super) struct Grace {
-    /// Whether records have claims. Without, each claims everything.
-    has_claims: bool,
     /// Who may reclaim what. The grace period lasts while any of them is not dormant.
     absent: BTreeMap<Claimant, Absent>,
     present: BTreeMap<ClientId, Present>,
@@ -187,7 +185,7 @@ pub(super) struct Grace {
 
 impl Grace {
     /// Begins with the records that an earlier holder left.
-    pub(super) fn new(records: &Records, has_claims: bool, now: Instant) -> Self {
+    pub(super) fn new(records: &Records, now: Instant) -> Self {
         let absent = records
             .stored(KEY_PREFIX)
             .into_iter()
@@ -198,22 +196,21 @@ impl Grace {
                 Some((Claimant::decode(key)?, Absent { claims, until }))
             });
         Self {
-            has_claims,
             absent: absent.collect(),
             present: BTreeMap::new(),
         }
     }
 
-    fn claimant(&self, lease: &Lease) -> Claimant {
+    fn claimant(lease: &Lease) -> Claimant {
         Claimant {
             owner: lease.owner,
-            gateway: if self.has_claims { lease.gateway } else { 0 },
+            gateway: lease.gateway,
         }
     }
 
     /// The key of the client's record.
-    pub(super) fn key(&self, lease: &Lease) -> Bytes {
-        self.claimant(lease).key()
+    pub(super) fn key(lease: &Lease) -> Bytes {
+        Self::claimant(lease).key()
     }
 
     pub(super) fn is_active(&self) -> bool {
@@ -262,7 +259,7 @@ impl Grace {
 
     /// Whether the client has a record at its own gateway, or its host is awaited at any.
     pub(super) fn expects(&self, lease: &Lease) -> bool {
-        let own = self.claimant(lease);
+        let own = Self::claimant(lease);
         (self.absent_of(lease.owner))
             .any(|(claimant, it)| claimant == own && it.is_expected() || it.until.is_some())
     }
@@ -283,7 +280,7 @@ impl Grace {
         now: Instant,
     ) {
         let (claimant, is_new) = (
-            self.claimant(lease),
+            Self::claimant(lease),
             !self.present.contains_key(&lease.client),
         );
         let has_reclaimed = lease.has_reclaimed();
@@ -304,7 +301,7 @@ impl Grace {
 
     /// Stops waiting for a client that has sent RECLAIM_COMPLETE.
     pub(super) fn complete(&mut self, records: &mut Records, lease: &Lease) {
-        let (own, mut taken_over) = (self.claimant(lease), Vec::new());
+        let (own, mut taken_over) = (Self::claimant(lease), Vec::new());
         if let Some(present) = self.present.get_mut(&lease.client) {
             if std::mem::replace(&mut present.has_reclaimed, true) {
                 return;

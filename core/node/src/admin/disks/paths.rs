@@ -44,7 +44,7 @@ impl Disks {
         match request {
             PathRequest::RankedPorts(_) => {
                 let ports = self.ports(&client, &entry, &listed).await?;
-                Ok(rank(ports, &entry.record, listed.feature_level))
+                Ok(rank(ports, &entry.record))
             }
             PathRequest::Reservations(_) => {
                 let stored = client.stored(entry.record.disk, GROUP_TIMEOUT).await?;
@@ -115,9 +115,9 @@ impl Disks {
 }
 
 /// Adds to each active port of a clustered disk whether it is optimized.
-fn rank(reports: Vec<PortReport>, disk: &DiskRecord, feature_level: u16) -> PathReply {
+fn rank(reports: Vec<PortReport>, disk: &DiskRecord) -> PathReply {
     let ports = Vec::from_iter(reports.iter().map(|report| report.port.clone()));
-    let optimized = disk.optimized_port(&ports, feature_level);
+    let optimized = disk.optimized_port(&ports);
     let ranked = |report: PortReport| {
         let is_ranked = disk.policy.clustered && report.port.state == PortState::Active;
         let is_optimized = optimized.is_none_or(|port| port == report.port.port);

@@ -17,10 +17,6 @@ use crate::admin::snapshots::{Occasion, Reading};
 use crate::control::{AdminError, MirrorControl, Pending};
 
 impl MirrorControl for Mirrors {
-    fn check_level(&self, needed: u16) -> Pending<'_, ()> {
-        self.cluster.check_level(needed)
-    }
-
     fn ask_node<'a>(
         &'a self,
         node: &'a NodeRecord,

@@ -13,10 +13,6 @@ use super::AdminService;
 use crate::control::{ControlPlane, Pending};
 
 impl ControlPlane for AdminService {
-    fn cached_level(&self) -> u16 {
-        self.groups.directory().view().state.feature_level
-    }
-
     fn reply(
         self: Arc<Self>,
         principal: Principal,
@@ -27,10 +23,6 @@ impl ControlPlane for AdminService {
 
     fn command(&self, command: RootCommand) -> Pending<'_, RootOutcome> {
         self.cluster.command(command)
-    }
-
-    fn check_level(&self, needed: u16) -> Pending<'_, ()> {
-        self.cluster.check_level(needed)
     }
 
     fn access_key<'a>(&'a self, id: &'a str) -> Pending<'a, Option<AccessKeyRecord>> {

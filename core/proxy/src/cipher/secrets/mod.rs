@@ -20,8 +20,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use hedgerow_env::{Backoff, BoxFuture, Env, KeyError, Secret, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    Encryption, HasSecrets, LEVEL_GUARDS, is_wrapped_secret, join_wrapped_secret,
-    split_wrapped_secret,
+    Encryption, HasSecrets, is_wrapped_secret, join_wrapped_secret, split_wrapped_secret,
 };
 use tokio::sync::Notify;
 
@@ -105,8 +104,8 @@ impl SecretKeys {
         self.state().problem.clone()
     }
 
-    /// Wraps the clear secrets of `value`, unless the cluster has no key service or is below
-    /// feature level 11. The first secret has the key drawn.
+    /// Wraps the clear secrets of `value`, unless the cluster has no key service. The first secret has
+    /// the key drawn.
     ///
     /// # Errors
     /// [`RingError`]: `value` must not be stored.
@@ -196,8 +195,7 @@ impl SecretKeys {
         Box::pin(async move {
             let (env, directory, mut retries) = (&self.0.env, self.0.groups.directory(), RETRIES);
             loop {
-                let is_due = directory.view().state.feature_level >= LEVEL_GUARDS;
-                if is_due && self.load_newest().await.is_err() {
+                if self.load_newest().await.is_err() {
                     env.sleep(retries.next_pause()).await;
                     continue;
                 }

@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use hedgerow_env::{BoxFuture, Secret};
+use hedgerow_net::GroupError;
 use hedgerow_protocol::{
-    LEVEL_GUARDS, RECORD_PAGE_MAX, RecordChange, RecordQuery, RecordTable, RefusalKind, RootAnswer,
+    RECORD_PAGE_MAX, ROOT_GROUP, RecordChange, RecordQuery, RecordTable, RefusalKind, RootAnswer,
     RootCommand, RootOutcome, RootQuery, SecretsKeyRecord, decode, encode,
 };
 
@@ -30,7 +31,6 @@ fn refused(error: impl ToString) -> RingError {
 }
 
 /// The records by number, each with its revision.
-#[derive(Default)]
 struct Page {
     rows: Vec<(SecretsKeyRecord, u64)>,
     absent_revision: u64,
@@ -43,9 +43,8 @@ impl SecretKeys {
             from: PREFIX.to_vec(),
             limit: RECORD_PAGE_MAX,
         });
-        // A leader from before level 4 has no records, and gives another answer.
         let RootAnswer::Records(page) = self.0.groups.root_query(query, ROOT_TIMEOUT).await? else {
-            return Ok(Page::default());
+            return Err(GroupError::Unexpected { group: ROOT_GROUP }.into());
         };
         let mut rows = Vec::new();
         for (_, row) in page.rows.iter().filter(|(key, _)| key.starts_with(PREFIX)) {
@@ -81,9 +80,6 @@ impl SecretKeys {
     pub(super) async fn newest_or_first(&self) -> Result<Option<u32>, RingError> {
         if let Some(newest) = self.records().await?.pop() {
             return Ok(Some(newest.number));
-        }
-        if self.0.groups.feature_level(ROOT_TIMEOUT).await? < LEVEL_GUARDS {
-            return Ok(None);
         }
         Ok(self.create_anywhere().await?.then_some(1))
     }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use futures_util::future::{Either, join_all, select};
 use hedgerow_net::{Message, Peer};
 use hedgerow_protocol::{
-    BLOB_BYTES_MAX, BlobToRead, HBlockReply, HBlockRequest, IoStage, LEVEL_READ_MANY,
-    PlacementMember, READ_BLOBS_MAX, decode, encode,
+    BLOB_BYTES_MAX, BlobToRead, HBlockReply, HBlockRequest, IoStage, PlacementMember,
+    READ_BLOBS_MAX, decode, encode,
 };
 
 use super::assemble::Reply;
@@ -49,9 +49,6 @@ impl Fetcher {
         container: &Container,
         wanted: &'a [Wanted],
     ) -> (Vec<Batch<'a>>, Vec<&'a Wanted>) {
-        if self.groups.directory().view().state.feature_level < LEVEL_READ_MANY {
-            return (Vec::new(), wanted.iter().collect());
-        }
         let (mut batches, mut alone) = (Vec::<Batch<'a>>::new(), Vec::new());
         let mut known = BTreeMap::new();
         for want in wanted {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use hedgerow_protocol::{
-    BUCKET_ADDRESS_BYTES, CommitTarget, DedupAnswer, DedupCommand, DedupQuery, Encryption,
-    Extensions, FingerprintKey, GarbageCount, HistoryAnswer, HistoryQuery, Hook, KeyPage, KeyRing,
-    KeyRingId, Lineage, Located, Manifest, Reference, RingKeys, SnapshotOutcome,
+    BUCKET_ADDRESS_BYTES, BlobGrains, CommitTarget, DedupAnswer, DedupCommand, DedupQuery,
+    Encryption, Extensions, FingerprintKey, GarbageCount, HistoryAnswer, HistoryQuery, Hook,
+    KeyPage, KeyRing, KeyRingId, Lineage, Located, Manifest, Reference, RingKeys, SnapshotOutcome,
 };
 
 use super::super::*;
@@ -239,14 +239,15 @@ impl Kept {
                 }
                 ShardOutcome::Done
             }
-            ShardCommand::Dedup(DedupCommand::Pin(pin)) => {
+            ShardCommand::Dedup(DedupCommand::PinGrains(pin, grains)) => {
                 let located = self.locate(&pin.blobs, |blob| self.manifests.contains_key(blob));
-                let pinned = pin
-                    .blobs
-                    .iter()
-                    .filter(|one| !located.missing.contains(one));
-                self.pins.extend(pinned.map(|blob| (*blob, pin.by)));
-                ShardOutcome::Pinned(Box::new(located))
+                let wanted = pin.blobs.iter().copied().zip(grains);
+                let mut pinned =
+                    Vec::from_iter(wanted.map(|(blob, grains)| BlobGrains { blob, grains }));
+                pinned.retain(|one| !located.missing.contains(&one.blob));
+                self.pins
+                    .extend(pinned.iter().map(|one| (one.blob, pin.by)));
+                ShardOutcome::PinnedGrains(Box::new(located), pinned)
             }
             ShardCommand::Relocate(relocate) => {
                 let from = relocate.moves.iter().map(|one| one.from);
@@ -361,6 +362,9 @@ impl Service for Played {
         message: Message,
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        if let Some(refusal) = refuse_many(&message) {
+            return Box::pin(async { Ok(refusal) });
+        }
         let mut kept = self.0.lock().unwrap();
         let (head, payload) = if self.1 {
             let reply = match decode::<GroupRequest>(&message.head).unwrap().body {

@@ -24,7 +24,8 @@ fn noise(seed: u64, bytes: usize) -> Bytes {
 }
 
 fn pins(request: &ShardRequest) -> bool {
-    let is_pin = |one: &ShardCommand| matches!(one, ShardCommand::Dedup(DedupCommand::Pin(_)));
+    let is_pin =
+        |one: &ShardCommand| matches!(one, ShardCommand::Dedup(DedupCommand::PinGrains(..)));
     matches!(request, ShardRequest::Propose(commands) if commands.iter().any(is_pin))
 }
 

@@ -180,7 +180,7 @@ pub(super) struct ShareState {
 
 impl ShareState {
     /// Begins with the records that an earlier holder left.
-    pub(super) fn new(issuer: u32, records: Records, has_claims: bool, now: Instant) -> Self {
+    pub(super) fn new(issuer: u32, records: Records, now: Instant) -> Self {
         Self {
             issuer,
             last_serial: 0,
@@ -188,7 +188,7 @@ impl ShareState {
             holders: BTreeMap::new(),
             is_retired: false,
             nlm: NlmLocks::new(&records),
-            grace: Grace::new(&records, has_claims, now),
+            grace: Grace::new(&records, now),
             records,
         }
     }
@@ -214,9 +214,7 @@ impl ShareState {
             true if lease.has_reclaimed() || !has_grace() => Some(Status::NO_GRACE),
             true if !self.grace.awaits(lease.owner, claim) => Some(Status::RECLAIM_BAD),
             false if !lease.has_reclaimed() => Some(Status::GRACE),
-            _ if is_new && !self.records.has_room_for(&self.grace.key(lease)) => {
-                Some(Status::NOSPC)
-            }
+            _ if is_new && !self.records.has_room_for(&Grace::key(lease)) => Some(Status::NOSPC),
             _ => None,
         };
         if let Some(status) = refusal {
@@ -229,7 +227,7 @@ impl ShareState {
         });
         holder.last_used = now;
         self.grace.record(&mut self.records, lease, claim, now);
-        let is_saved = self.records.allow_grant(|| Some(self.grace.key(lease)));
+        let is_saved = self.records.allow_grant(|| Some(Grace::key(lease)));
         is_saved.then_some(()).ok_or(Refusal::Unsaved)
     }
 

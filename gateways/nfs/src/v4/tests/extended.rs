@@ -68,7 +68,7 @@ async fn extended_attributes_are_set_listed_in_pages_and_removed() {
     a.check(&[put(&file), named(Opcode::REMOVEXATTR, "b")], Status::OK)
         .await;
 
-    nodes.cluster.lock().unwrap().is_below_level_15 = true;
+    a.minor_version = 3;
     a.check(&[], Status::MINOR_VERS_MISMATCH).await;
 }
 

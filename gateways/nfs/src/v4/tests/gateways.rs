@@ -27,7 +27,6 @@ pub(super) struct Cluster {
     pub(super) releases: bool,
     /// Requests for this share are never answered.
     pub(super) stalled: Option<VirtualDiskId>,
-    pub(super) is_below_level_15: bool,
     /// Of the last two nodes, if they are a pair.
     pub(super) tenure: Option<u64>,
     /// Of the gateways that are not in use.
@@ -105,10 +104,6 @@ impl ShareService for Node {
 
     fn serve_forwarded(&self, service: Weak<dyn ForwardedService>) {
         (self.cluster.lock().unwrap().services).insert(self.id, service);
-    }
-
-    fn has_level_15(&self) -> bool {
-        !self.cluster.lock().unwrap().is_below_level_15
     }
 
     fn gateway_id(&self) -> u64 {

@@ -260,9 +260,6 @@ async fn malformed_and_excessive_locks_are_refused() {
     assert_eq!(a.call(LOCK, (500, 1)).await, NO_LOCKS);
     nodes.move_to(1);
     assert_eq!(a.other(0, 11).call(LOCK, (158, 1)).await, DENIED);
-    nodes.cluster.lock().unwrap().is_below_level_15 = true;
-    assert_eq!(a.call(LOCK, (0, 1)).await, NO_LOCKS);
-    nodes.cluster.lock().unwrap().is_below_level_15 = false;
     a.file = "no handle".into();
     assert_eq!(a.call(LOCK, (0, 1)).await, 7);
 }
