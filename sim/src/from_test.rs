@@ -58,7 +58,7 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     (plan.clustered, plan.pair, plan.nvme) = (false, false, false);
     (plan.incidents, plan.disaster) = (None, None);
     (plan.rot, plan.mirror) = (None, None);
-    plan.release = Release::default();
+    (plan.release, plan.formed_at_level) = (Release::default(), None);
     plan.tunables = None;
     (plan.knobs, plan.bursts, plan.aged) = Default::default();
     plan.abandonment.take_if(|one| one.node.0 >= test.nodes);

@@ -1,13 +1,13 @@
 //! After quiescence no mostly dead blob is left, and nothing to merge, whether its disk is attached or not.
 //!
 //! Passing also means that compaction has ended, so later oracles see maps that stand still.
-//! Does not: demand it below feature level 3, or where a disk was lost: a container may then lack a
+//! Does not: demand it where a disk was lost: a container may then lack a
 //! write quorum for good. Merging is not demanded after damage either, or on stores that are nearly full.
 
 use std::time::Duration;
 
 use hedgerow_env::{ContainerId, LayerId, Sequence, WriterId};
-use hedgerow_protocol::{DiskRecord, LEVEL_STAGING, ShardReply, ShardRequest, Version};
+use hedgerow_protocol::{DiskRecord, ShardReply, ShardRequest, Version};
 
 use super::map;
 use crate::scenario::{Cluster, Failure};
@@ -34,13 +34,6 @@ pub async fn check(
     disks: &[DiskRecord],
     lost_disks: usize,
 ) -> Result<(), Failure> {
-    let nodes = cluster.nodes();
-    let mut views = nodes
-        .iter()
-        .map(|(_, node)| node.groups().directory().view());
-    if !views.any(|view| view.state.can_heal()) {
-        return Ok(());
-    }
     let began_ns = world.now_ns();
     let mut containers = Vec::new();
     for disk in disks {
@@ -89,10 +82,7 @@ async fn is_scattered(
     container: ContainerId,
     layer: LayerId,
 ) -> Result<bool, Failure> {
-    let merges = cluster.nodes().iter().any(|(_, node)| {
-        let level = node.groups().directory().view().state.feature_level;
-        node.env().tuning().merge_blobs && level >= LEVEL_STAGING
-    });
+    let merges = (cluster.nodes().iter()).any(|(_, node)| node.env().tuning().merge_blobs);
     let mut from = merges.then_some(0);
     while let Some(first_block) = from {
         let request = ShardRequest::Scattered {

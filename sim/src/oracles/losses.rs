@@ -1,4 +1,4 @@
-//! Stores that are gone with their disks. Below feature level 3, or without a spare node, a lost
+//! Stores that are gone with their disks. Without a spare node, a lost
 //! member stays in placements and groups, and the others are judged without it. That it is replaced
 //! otherwise is what the oracles `replication` and `voters` demand.
 //!

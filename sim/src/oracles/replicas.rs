@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use hedgerow_env::{GroupId, StoreId};
 use hedgerow_pages::GroupReplica;
-use hedgerow_pages::placement::replicas_wanted;
 use hedgerow_protocol::{GroupRecord, Roles, ShardTable};
 
 use super::losses::Losses;
@@ -148,17 +147,10 @@ fn groups(cluster: &Cluster) -> BTreeSet<GroupId> {
 }
 
 fn members_wanted(cluster: &Cluster) -> usize {
-    let (mut places, mut can_heal) = (Vec::new(), false);
-    for (index, node) in cluster.nodes() {
-        can_heal |= node.groups().directory().view().state.can_heal();
-        if cluster.plan().roles(index).contains(Roles::PAGES) {
-            places.push(census::place(cluster, index));
-        }
-    }
-    match can_heal {
-        true => voters::fewest(&places, cluster.group_replicas()),
-        false => replicas_wanted(places.len(), cluster.group_replicas()),
-    }
+    let running = cluster.nodes().into_iter().map(|(index, _)| index);
+    let voters = running.filter(|index| cluster.plan().roles(*index).contains(Roles::PAGES));
+    let places = Vec::from_iter(voters.map(|index| census::place(cluster, index)));
+    voters::fewest(&places, cluster.group_replicas())
 }
 
 /// None: all members stand at one index and are equal. Else: why they cannot be compared yet.

@@ -1,7 +1,7 @@
 //! A live member never leaves a placement while that lowers the live copies of a blob below the
 //! policy's number, or takes the last fragment of its position along.
 //!
-//! Judged between two looks at the shards, at feature level 3. Nobody can act on a death that they
+//! Judged between two looks at the shards. Nobody can act on a death that they
 //! have not heard of, so a store counts as live only if every node takes it for up at both looks,
 //! and as dead only if it is gone for good and no node takes it for up at either.
 
@@ -66,7 +66,8 @@ impl Retirements {
             .map(|(_, node)| node.groups().directory().view())
             .collect();
         let before = std::mem::take(self);
-        if views.is_empty() || !views.iter().all(|view| view.state.can_heal()) {
+        // A node that has just started has no view of the stores yet.
+        if views.is_empty() || !views.iter().all(|view| view.state.is_migrated()) {
             return Ok(());
         }
         self.stores = Stores::of(cluster, &views);

@@ -36,9 +36,7 @@ const PASS_MICROSECONDS: u64 = 60_000;
 pub async fn check(world: &World, cluster: &Cluster, lost_disks: usize) -> Result<(), Failure> {
     let mut random = world.random(ORACLE);
     let nodes = cluster.nodes().into_iter().map(|(_, node)| node);
-    let can_heal = |node: &Node| node.groups().directory().view().state.can_heal();
     let proxies: Vec<(Node, Proxy)> = nodes
-        .filter(can_heal)
         .filter_map(|node| node.proxy().map(|proxy| (node, proxy)))
         .collect();
     if random.below(ONE_OUT_OF) != 0 || lost_disks > 0 || proxies.is_empty() {

@@ -1,5 +1,5 @@
 //! Operators change the cluster's settings and the first disk's policy, and reboot nodes under
-//! maintenance. Each is a class with a stream of its own, drawn only for clusters at level 3.
+//! maintenance. Each is a class with a stream of its own.
 //!
 //! Invariant: no change of policy makes the plan's faults more than is survivable.
 
@@ -133,10 +133,6 @@ impl Plan {
         factors.into_iter().flat_map(with_rules).collect()
     }
 
-    fn is_due(&self, class: Class, random: &mut Random, one_of: u64, wanted: &[Class]) -> bool {
-        class.is_due(random, one_of, wanted) && self.has_features()
-    }
-
     fn add_action(&mut self, at_ns: u64, deed: OperatorOp) {
         self.operators.push(OperatorAction { at_ns, deed });
         self.operators.sort_by_key(|action| action.at_ns);
@@ -145,7 +141,7 @@ impl Plan {
 
 /// A short `rebuild-after`, so that rebuilds race with nodes that return; sometimes more.
 pub(super) fn draw_settings(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    if !plan.is_due(Class::Settings, random, ONE_CONFIGURES_OF, wanted) {
+    if !Class::Settings.is_due(random, ONE_CONFIGURES_OF, wanted) {
         return;
     }
     let rate = (1 + random.below(4)) << 20;
@@ -164,7 +160,7 @@ pub(super) fn draw_settings(random: &mut Random, plan: &mut Plan, wanted: &[Clas
 
 /// One to three changes of policy.
 pub(super) fn draw_policies(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    if !plan.is_due(Class::PolicyChanges, random, ONE_CHANGES_OF, wanted) {
+    if !Class::PolicyChanges.is_due(random, ONE_CHANGES_OF, wanted) {
         return;
     }
     let founders = (0..plan.founders()).map(NodeIndex);
@@ -218,7 +214,7 @@ fn draw_placement(random: &mut Random, plan: &Plan, edit: &mut PolicyEdit) {
 
 /// A reboot that outlasts a short `rebuild-after`.
 pub(super) fn draw_maintenance(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    if !plan.is_due(Class::Maintenance, random, ONE_MAINTAINS_OF, wanted) {
+    if !Class::Maintenance.is_due(random, ONE_MAINTAINS_OF, wanted) {
         return;
     }
     let node = NodeIndex(u16::try_from(random.below(plan.founders().into())).expect("few nodes"));

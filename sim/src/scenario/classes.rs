@@ -94,8 +94,10 @@ classes! {
     Lulls = "lulls",
     /// More nodes lose their disks than is survivable.
     Beyond = "beyond",
-    /// Nodes begin as the earlier release, and are restarted as the newest one.
+    /// Nodes begin as release 1.0.0, and are restarted as the newest one.
     RollingUpgrade = "rolling-upgrade",
+    /// The cluster forms at a preview's feature level, and its nodes migrate it under faults.
+    Migration = "migration",
     /// Clients also read and write up to 2 MiB at a time, partly incompressible.
     LargeIo = "large-io",
     /// Every other initiator speaks NBD.
@@ -170,7 +172,7 @@ impl Class {
             self,
             Self::RollingUpgrade | Self::Specialists | Self::Tiers | Self::ScatteredRot
         );
-        let needs_newest_release = wanted.contains(&Self::Imports) || wanted.contains(&Self::Trash);
+        let needs_newest_release = wanted.contains(&Self::Trash);
         let yields = (excludes_incidents && wanted.contains(&Self::Incidents))
             || (self == Self::RollingUpgrade && needs_newest_release)
             || (self.yields_to_events() && wanted.contains(&Self::Events))
@@ -232,6 +234,7 @@ impl Class {
                 | Self::Lulls
                 | Self::Beyond
                 | Self::RollingUpgrade
+                | Self::Migration
                 | Self::LargeIo
                 | Self::Nbd
                 | Self::PermanentLoss

@@ -319,6 +319,13 @@ impl Cluster {
         releases.get(&index).copied().unwrap_or(self.0.plan.release)
     }
 
+    /// The feature level that a founder reports until an operator restarts it for the migration.
+    fn claimed_level(&self, index: NodeIndex) -> Option<u16> {
+        let releases = self.0.releases.lock().expect("no panic under this lock");
+        let is_old = self.0.plan.is_founder(index) && !releases.contains_key(&index);
+        self.0.plan.formed_at_level.filter(|_| is_old)
+    }
+
     /// Whether every node runs as the newest release, or will from its next start on.
     pub(super) fn is_upgraded(&self) -> bool {
         (self.0.indexes.iter()).all(|index| self.release(*index) == Release::Newest)
@@ -696,6 +703,7 @@ impl Cluster {
         };
         let mut options = NodeOptions::default();
         options.recovery = self.rescue().in_recovery_mode.contains(&index);
+        options.feature_level = self.claimed_level(index);
         options.takeover = self.rescue().takeover;
         options.client_cache = caches::config(&env, &self.0.plan, self.0.agents.is_some());
         options.nfs = (self.0.plan.files).then(|| NfsConfig::new(self.nfs_address(index)));

@@ -1,4 +1,4 @@
-//! The operator's commands of feature level 3, each repeated at one node after the other until its
+//! The operator's commands, each repeated at one node after the other until its
 //! outcome is known.
 //!
 //! Does not: bound the wait; callers do, and show [`Console::last`].

@@ -145,7 +145,7 @@ impl Plan {
             faults: struck.faults,
             abandonment: draw_abandonment(&mut stream(seed, 11), nodes),
             // An image is of one node's store: it must not be running elsewhere. And no second node may
-            // be lost for good, since below feature level 3 nothing replaces the first one.
+            // be lost for good, since nothing may have replaced the first one by then.
             restoration: draw_restoration(&mut stream(seed, 10), ground, replication_factor)
                 .filter(|_| !struck.moves_or_loses_disks),
             splits: splits::draw(&mut stream(seed, 20), ground.safety),
@@ -164,12 +164,8 @@ impl Plan {
         let seed = self.seed;
         scattered_rot::draw(&mut stream(seed, 123), self, wanted);
         aged::draw(&mut stream(seed, 281), self);
-        upgrades::draw(
-            &mut stream(seed, 67),
-            self,
-            &[wanted, &[Class::Aged]].concat(),
-        );
-        // Older levels do not promise what its oracle asks.
+        upgrades::draw(&mut stream(seed, 67), self, wanted);
+        // Level 24 does not promise what its oracle asks.
         upgrades::complete_roll(self);
         super::services::draw(&mut stream(seed, 211), self, wanted);
         self.tuning = Some(tuning::draw(&mut stream(seed, 201), self, wanted));

@@ -160,7 +160,7 @@ impl Actors {
         }
         let backups = MetadataBackups::new(&self.console);
         for _ in 0..METADATA_BACKUPS {
-            if self.pause(&mut random, 6_000).await && cluster.is_upgraded() {
+            if self.pause(&mut random, 6_000).await {
                 backups.round(1 + u32::from(random.chance(1, 3))).await;
             }
         }
@@ -264,7 +264,6 @@ pub(super) fn first_container(disk: &DiskRecord) -> ContainerId {
 /// Hands work with keys to some proxy, as a node without a key service does.
 pub(super) async fn delegate(console: &Console, request: KeyedRequest) -> Option<()> {
     let (node, what) = (console.any_node()?, format!("{request:?}"));
-    console.cluster().is_upgraded().then_some(())?;
     let (env, groups) = (node.env().clone(), node.groups().clone());
     let asking = async move { ask_proxies(&env, &groups, request, PATIENCE).await };
     let reply = console.run_on(&node, PATIENCE, asking).await;
@@ -275,7 +274,6 @@ pub(super) async fn delegate(console: &Console, request: KeyedRequest) -> Option
 /// Has another node draw the key of secrets, and then takes the steps of `hedgerow kms rotate`.
 async fn rotate_by_command(console: &Console) -> Option<()> {
     let node = console.any_node()?;
-    console.cluster().is_upgraded().then_some(())?;
     let nodes = node.groups().directory().topology().nodes.clone();
     let other = nodes.into_iter().find(|other| other.node != node.id())?;
     let proxy = node.proxy()?;

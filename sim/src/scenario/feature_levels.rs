@@ -1,29 +1,23 @@
-//! Feature level 2 under faults: operators finalise a rolling upgrade, and protect disks before
-//! they delete them.
+//! Under faults, operators finalise a rolling upgrade, and protect disks before they delete them.
 //!
 //! Both are functions of the seed, not entries of the plan, so tapes need no new fields.
 //!
-//! Oracles: a cluster of the newest release is at the newest level; a level-2 command is refused
-//! below that level; a protected disk is not deleted; the protection that was set last stands.
+//! Oracles: a cluster of the newest release is at the newest level; a protected disk is not
+//! deleted; the protection that was set last stands.
 
 use hedgerow_env::VirtualDiskId;
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    DiskEntries, DiskOptions, DiskRecord, FEATURE_LEVEL, LEVEL_DISK_OPTIONS, LEVEL_SAFE_DEFAULTS,
-    RootCommand, RootOutcome, RootRefusal,
+    DiskEntries, DiskOptions, DiskRecord, FEATURE_LEVEL, RootCommand, RootOutcome, RootRefusal,
 };
 
 use crate::world::World;
 
 use super::cluster::Cluster;
-use super::console::Console;
 use super::operations::identity_seed;
 use super::plan::Plan;
 use super::run::{ASK_TIMEOUT, LOOK_PAUSE, on_node};
 use super::upgrades::Release;
-
-/// What `rebuild-after` is set to after an upgrade.
-const REBUILD_AFTER_MS: u64 = 5_000;
 
 /// An operator who asks one node after the other.
 pub(super) struct LevelOperator<'a> {
@@ -71,19 +65,8 @@ impl LevelOperator<'_> {
         if self.plan.release == Release::Newest || !self.cluster.is_upgraded() {
             return;
         }
-        let console = Console::new(self.cluster);
-        // Other operators go on creating disks, which must be open on both sides of the upgrade. The
-        // first release has no setting for that, so its cluster stops at the level before.
-        if self.plan.release == Release::Earlier {
-            let level = LEVEL_SAFE_DEFAULTS - 1;
-            self.until(|groups| async move { groups.finalise(level, ASK_TIMEOUT).await.ok() })
-                .await;
-            (console.configure(|settings| settings.set_closes_new_disks(false))).await;
-        }
         self.until(|groups| async move { groups.finalise(FEATURE_LEVEL, ASK_TIMEOUT).await.ok() })
             .await;
-        // A node that was wiped below level 3 is not known to be replaced.
-        console.set_rebuild_after(REBUILD_AFTER_MS).await;
     }
 
     /// In half of all cases protects a disk, tries to delete it, and lifts the protection. The
@@ -102,18 +85,11 @@ impl LevelOperator<'_> {
         if identity_seed(self.plan.seed, "protect", [disk.0]).is_multiple_of(2) {
             return Ok(());
         }
-        match self.set_protection(disk, 0, false).await {
-            RootOutcome::Refused(RootRefusal::FeatureLevel { .. })
-                if level < LEVEL_DISK_OPTIONS =>
-            {
-                return Ok(());
-            }
-            RootOutcome::Disk(_) => {}
-            other => {
-                return Err(format!(
-                    "setting the options of disk {name} was answered with {other:?}"
-                ));
-            }
+        let outcome = self.set_protection(disk, 0, false).await;
+        if !matches!(outcome, RootOutcome::Disk(_)) {
+            return Err(format!(
+                "setting the options of disk {name} was answered with {outcome:?}"
+            ));
         }
         self.set_protection(disk, 1, true).await;
         // As a copy of the first request that the network has delayed.
@@ -122,11 +98,6 @@ impl LevelOperator<'_> {
         if !matches!(outcome, RootOutcome::Refused(RootRefusal::Protected { .. })) {
             return Err(format!(
                 "deleting the protected disk {name} should be refused, but got {outcome:?}"
-            ));
-        }
-        if self.entries(name).await.feature_level < LEVEL_DISK_OPTIONS {
-            return Err(format!(
-                "disk {name} accepted options before the cluster had their feature level"
             ));
         }
         self.set_protection(disk, 2, false).await;

@@ -11,7 +11,6 @@ use super::cluster::Cluster;
 use super::failure::Failure;
 use super::plan::Plan;
 use super::run::{ASK_TIMEOUT, LOOK_PAUSE, ask, nanoseconds, no_invariant_broke, on_node};
-use super::upgrades::Release;
 use crate::world::World;
 
 /// A cluster forms within this time; faults may strike in its first twelve seconds.
@@ -52,9 +51,12 @@ pub(crate) async fn open_new_disks(cluster: &Cluster) -> Result<(), Failure> {
 
 /// Waits for the cluster, every node of it, and makes the disk.
 pub(super) async fn form(world: &World, plan: &Plan, cluster: &Cluster) -> Result<(), Failure> {
-    let give_up = world.now_ns() + nanoseconds(FORM_TIMEOUT);
     let last_fault = plan.formation.iter().map(|fault| fault.at_ns).max();
     let over_ns = world.now_ns() + last_fault.unwrap_or_default();
+    if let Some(level) = plan.formed_at_level {
+        Box::pin(super::migration::run(cluster, level)).await?;
+    }
+    let give_up = world.now_ns() + nanoseconds(FORM_TIMEOUT);
     let mut last = String::from("no node runs");
     let mut attendance = Attendance::default();
     while world.now_ns() < give_up {
@@ -76,8 +78,7 @@ pub(super) async fn form(world: &World, plan: &Plan, cluster: &Cluster) -> Resul
                 last = format!("{joined} of {} nodes have joined", plan.founders());
                 continue;
             }
-            // The first release has no settings. Its operator opens new disks while upgrading.
-            if plan.release != Release::Earlier && !try_opening(world, &node).await {
+            if !try_opening(world, &node).await {
                 "the root has not opened new disks".clone_into(&mut last);
                 continue;
             }

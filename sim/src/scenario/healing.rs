@@ -1,12 +1,11 @@
 //! Waits until the cluster has healed and come to rest, and runs the oracles that watch it move.
 //!
-//! Applies at feature level 3, and only while the faults are survivable.
+//! Applies only while the faults are survivable.
 
 use std::sync::Mutex;
 use std::time::Duration;
 
 use hedgerow_env::{ContainerId, MapEpoch, PlacementEpoch};
-use hedgerow_protocol::LEVEL_GUARDS;
 
 use crate::oracles::census::Census;
 use crate::oracles::drains::Drains;
@@ -113,13 +112,6 @@ async fn look(
     let blame = |oracle| move |text| (oracle, text);
     absentee(cluster).map_or(Ok(()), |text| Err(("convergence", text)))?;
     let census = Census::take(cluster).await.map_err(blame("rest"))?;
-    if !census.view.state.can_heal() {
-        return Ok(false);
-    }
-    if census.view.state.feature_level < LEVEL_GUARDS {
-        // At these levels shards learn of a new clone when a report is asked for, as monitoring does.
-        drop(report::check(cluster, &census).await);
-    }
     let (now_ns, epochs) = (cluster.world().now_ns(), epochs(&census));
     let before = standing.take_if(|(before, _)| *before != epochs);
     let (epochs, since_ns) = standing.get_or_insert((epochs, now_ns));

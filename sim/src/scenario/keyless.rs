@@ -23,7 +23,6 @@ const TURN: Duration = Duration::from_secs(2);
 /// Takes a turn at a pending flattening and at a conversion, or else compacts the canary disk.
 pub(super) async fn take_turn(console: &Console, compacts: bool) -> Option<()> {
     let (node, plan) = (console.any_node()?, console.cluster().plan());
-    console.cluster().is_upgraded().then_some(())?;
     let codes = plan.has_erasure() && plan.policy.encryption != Encryption::None;
     let own = node.clone();
     let working = async move {

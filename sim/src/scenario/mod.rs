@@ -63,6 +63,7 @@ mod losses;
 mod lulls;
 mod management;
 mod metadata_backups;
+mod migration;
 mod mix_up;
 mod nbd_clients;
 mod nemesis;

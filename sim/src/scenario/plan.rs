@@ -136,6 +136,9 @@ pub struct Plan {
     /// What every node runs as until an operator has it run as another release.
     #[serde(default)]
     pub release: Release,
+    /// The cluster forms at this feature level, below 24, and is migrated before it is used.
+    #[serde(default)]
+    pub formed_at_level: Option<u16>,
     /// Figures of the nodes at their extremes.
     #[serde(default)]
     pub tunables: Option<Tunables>,
@@ -309,6 +312,7 @@ impl Plan {
             moves: Vec::new(),
             drift_ppm: Vec::new(),
             release: Release::default(),
+            formed_at_level: None,
             tunables: None,
             formation: Vec::new(),
             faults: Vec::new(),
@@ -416,11 +420,6 @@ impl Plan {
     pub(super) fn workload_copies(&self) -> [u8; 2] {
         let first = self.policy.replication_factor;
         [fewest_with_quorum_of(first), first.max(2)]
-    }
-
-    /// Whether the cluster has every feature of level 10 from its beginning.
-    pub(super) fn has_features(&self) -> bool {
-        self.release != Release::Earlier
     }
 
     /// The clock drift of a node outside its faults, in parts per million.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use hedgerow_admin::AdminClient;
 use hedgerow_env::{ContainerId, StoreId};
-use hedgerow_protocol::{AdminReply, AdminRequest, LEVEL_COUNTERS, PoolChange, PoolSettings};
+use hedgerow_protocol::{AdminReply, AdminRequest, PoolChange, PoolSettings};
 
 use super::cluster::{Cluster, pool_directory};
 use super::console::Console;
@@ -41,7 +41,7 @@ struct Pool {
 }
 
 impl Plan {
-    /// Whether pools are retired, if the run ends with a healed and upgraded cluster.
+    /// Whether pools are retired, if the run ends with a healed cluster.
     pub(super) fn retires_pools(&self) -> bool {
         self.wide_draws && self.pools > 1
     }
@@ -58,7 +58,7 @@ pub(super) async fn run(cluster: &Cluster) -> Result<(), Failure> {
         let wanted = census.wanted(placed);
         wanted.fits(&census.hosts) && !replication::is_blocked(&census.hosts, &wanted)
     });
-    if !has_room || census.view.state.feature_level < LEVEL_COUNTERS {
+    if !has_room {
         return Ok(());
     }
     let pools = choose(data_pools(cluster, &census));

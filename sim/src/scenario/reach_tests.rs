@@ -113,6 +113,7 @@ fn has(plan: &Plan, class: Class) -> bool {
         Class::SeveralDisks => plan.pools > 1,
         Class::Outage => plan.outage.is_some(),
         Class::RollingUpgrade => plan.release != Release::Newest,
+        Class::Migration => plan.formed_at_level.is_some(),
         Class::LargeIo => plan.large_io,
         Class::Nbd => plan.nbd,
         Class::PermanentLoss => !plan.losses.is_empty(),

@@ -29,7 +29,7 @@ const RESERVE_SHARE_MAX: u64 = 4;
 
 /// `mapped_blocks` of the first disk have read as something other than zeros.
 pub(super) async fn check(cluster: &Cluster, mapped_blocks: u64) -> Result<(), Failure> {
-    if !cluster.is_unharmed() || !cluster.is_upgraded() {
+    if !cluster.is_unharmed() {
         return Ok(());
     }
     let mapped_bytes = mapped_blocks * u64::from(cluster.plan().policy.block_size);
@@ -177,8 +177,8 @@ fn compare_pool(
     recounted_bytes: u64,
 ) -> Result<(), String> {
     let (Some(space), Some(available)) = (&pool.space, pool.available_bytes) else {
-        // Below some feature level nodes do not report it.
-        return Ok(());
+        let is_gone = cluster.is_gone(index).then_some(());
+        return is_gone.ok_or_else(|| "`status` does not report its space".to_owned());
     };
     let live = space.live_bytes;
     if live != recounted_bytes {

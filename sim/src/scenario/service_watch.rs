@@ -6,8 +6,7 @@
 //! [`TIMEOUT`], and whoever is to hold the disk is not away, the others must have served him, unless [`availability`] finds in
 //! what they hold that this may be impossible.
 //!
-//! Two nodes that do not reach each other may both reach a third. Whom a leader does not hear asks others to ask him then,
-//! which the earlier release did not: where whoever would ask or be asked runs as that, nothing is expected.
+//! Two nodes that do not reach each other may both reach a third. Whom a leader does not hear asks others to ask him then.
 //!
 //! Does not: judge while something new strikes more often than that; [lulls](super::lulls) see to it that it does not.
 
@@ -22,7 +21,6 @@ use super::cluster::Cluster;
 use super::failure::Failure;
 use super::outage::names;
 use super::run::nanoseconds;
-use super::upgrades::Release;
 
 /// Elections, the wait for a lease, and back-offs take less than this after the last thing that struck.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(25);
@@ -116,7 +114,7 @@ impl Waiting {
         let asks = holder.is_some_and(|holder| !self.away.contains(&holder))
             && agents.asked_between(reads, self.since_ns, now_ns - nanoseconds(TIMEOUT));
         let is_excused = || availability::may_be_lost(world, cluster, &self.away);
-        if !asks || may_ask_in_vain(world, cluster, &self.away) || is_excused().await.is_some() {
+        if !asks || is_excused().await.is_some() {
             self.begin(now_ns);
             return false;
         }
@@ -144,22 +142,6 @@ impl Waiting {
 fn incarnation(world: &World, cluster: &Cluster, index: NodeIndex) -> Option<u32> {
     let runs = world.status(index) == NodeStatus::Up && cluster.node(index).is_some();
     runs.then(|| world.incarnation(index))
-}
-
-/// Whether a node that is not `away` may have to ask a leader through others, and one of them does not know how.
-fn may_ask_in_vain(world: &World, cluster: &Cluster, away: &BTreeSet<NodeIndex>) -> bool {
-    let nodes = cluster.indexes();
-    let reach = |one: NodeIndex, other: NodeIndex| one != other && !is_bad(world, one, other);
-    let knows = |index: NodeIndex| cluster.release(index) != Release::Earlier;
-    let in_vain = |one: NodeIndex, leader: NodeIndex| {
-        let mut between =
-            (nodes.iter()).filter(|third| reach(one, **third) && reach(leader, **third));
-        one != leader
-            && is_bad(world, one, leader)
-            && between.any(|third| !knows(one) || !knows(*third))
-    };
-    (nodes.iter().filter(|one| !away.contains(one)))
-        .any(|one| nodes.iter().any(|leader| in_vain(*one, *leader)))
 }
 
 /// Whether anything is wrong with the link between two nodes.

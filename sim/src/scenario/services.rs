@@ -20,9 +20,6 @@ const ONE_SEED_OF: u64 = 3;
 
 /// Draws the services. Who asks for the class gets deduplication, and disks that share data.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    if !plan.has_features() {
-        return;
-    }
     let is_wanted = wanted.contains(&Class::Services);
     let cipher = [Encryption::XChaCha20Poly1305, Encryption::Aes256Gcm][random.index(2)];
     let [deduplicates, encrypts, caches] = [(); 3].map(|()| random.chance(1, ONE_SEED_OF));

@@ -95,7 +95,7 @@ impl Plan {
 
 /// Draws them. Who asks for the class gets all.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    if !Class::Tiers.is_due(random, ONE_SEED_OF, wanted) || !plan.has_features() {
+    if !Class::Tiers.is_due(random, ONE_SEED_OF, wanted) {
         return;
     }
     let is_wanted = wanted.contains(&Class::Tiers);

@@ -1,4 +1,4 @@
-//! Rolling upgrades: nodes begin as the earlier release, and operators restart them as this one while
+//! Rolling upgrades: nodes begin as release 1.0.0, and operators restart them as this one while
 //! the cluster is used and faults strike.
 //!
 //! Each restart is an operator's action of its own ([`OperatorOp::Restart`]). A node that dies
@@ -8,11 +8,11 @@
 //! Invariants: in the end nodes may be of any mix of releases, and all that holds of a cluster holds
 //! of such a one; no operator ends an incarnation in which writes below the blobs may have got lost, since
 //! such a store has to say more before it dies ([`deep_damage`]).
-//! Does not: let an earlier release differ in more than the protocol versions that it speaks.
+//! Does not: let 1.0.0 differ in more than the protocol versions that it speaks.
 
 use hedgerow_env::Random;
 use hedgerow_net::VersionRange;
-use hedgerow_protocol::{FEATURE_LEVEL, protocol_version_of};
+use hedgerow_protocol::{OLDEST_SERVING_LEVEL, protocol_version_of};
 use serde::{Deserialize, Serialize};
 
 use crate::world::{Crash, FaultAction, NodeIndex, World};
@@ -24,42 +24,37 @@ use super::operators::{OperatorAction, OperatorOp};
 use super::plan::Plan;
 use super::run::on_node;
 
-/// Of so many seeds that tell no scenario one has a rolling upgrade.
+/// Of so many seeds that tell no scenario one has an upgrade: a rolling one, or a migration.
 const ONE_UPGRADES_OF: u64 = 3;
-/// Of so many of those one begins at feature level 1, and so without the newer features.
+/// Of so many of those one migrates from feature level 1, that of the first preview.
 const ONE_IS_FIRST_OF: u64 = 4;
-/// The feature levels of the releases after the first, ascending: commits 0377011, 8905c1a4,
-/// 90c38a77, 99a7f394.
-/// No cluster runs the levels in between. An entry is drawn once [`FEATURE_LEVEL`] is above it.
-const RELEASED_LEVELS: [u16; 4] = [10, 16, 23, 24];
-/// Most clusters upgrade from the previous release. One upgrade in this many skips a release.
-const ONE_SKIPS_OF: u64 = 6;
+/// Of so many of the others one migrates from the level of a later preview.
+const ONE_IS_LATER_OF: u64 = 6;
+/// The feature levels of the previews after the first.
+const LATER_PREVIEW_LEVELS: [u16; 3] = [10, 16, 23];
 
 /// A release of the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Release {
-    /// The first one, of feature level 1.
-    Earlier,
     /// This one.
     #[default]
     Newest,
-    /// The one of this feature level, 10 or more. It has every feature that seeds draw.
+    /// The one of this feature level, 24 or more.
     Level(u16),
 }
 
 impl Release {
+    /// Release 1.0.0, the oldest from which a cluster is upgraded node by node.
+    const OLDEST: Self = Self::Level(OLDEST_SERVING_LEVEL);
+
     /// The protocol versions that it speaks.
     pub(super) fn versions(self) -> VersionRange {
         match self {
-            Self::Earlier => VersionRange {
-                oldest: 1,
-                newest: 1,
-            },
             Self::Newest => VersionRange::SPOKEN,
             Self::Level(level) => VersionRange {
-                oldest: 1,
                 newest: protocol_version_of(level),
+                ..VersionRange::SPOKEN
             },
         }
     }
@@ -68,40 +63,35 @@ impl Release {
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
-            Self::Earlier => "the earlier release",
             Self::Newest => "the newest release",
-            Self::Level(_) => "a recent release",
+            Self::Level(_) => "the earlier release",
         }
     }
 }
 
-/// Has the nodes of a plan begin as the earlier release, and upgraded one after the other.
+/// Gives some plans a rolling upgrade from 1.0.0, and some a [migration](super::migration).
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    let needs_features = [
-        Class::Settings,
-        Class::PolicyChanges,
-        Class::Maintenance,
-        Class::Management,
-        Class::Snapshots,
-        Class::Objects,
-        Class::Services,
-        Class::Files,
-        Class::Clustered,
-        Class::Pair,
-        Class::Nvme,
-        Class::Tiers,
-        Class::Aged,
-        Class::Erasure,
-    ];
-    if !Class::RollingUpgrade.is_due(random, ONE_UPGRADES_OF, wanted) {
+    let must_roll = wanted.contains(&Class::RollingUpgrade);
+    let must_migrate = wanted.contains(&Class::Migration);
+    if !Class::RollingUpgrade.is_due(random, ONE_UPGRADES_OF, wanted) && !must_migrate {
         return;
     }
-    let level = draw_level(random, FEATURE_LEVEL);
-    let wants_features = needs_features.iter().any(|class| wanted.contains(class));
-    plan.release = match random.chance(1, ONE_IS_FIRST_OF) && !wants_features {
-        true => Release::Earlier,
-        false => Release::Level(level),
-    };
+    let later = (random.chance(1, ONE_IS_LATER_OF)).then(|| draw_later_level(random));
+    let level = random.chance(1, ONE_IS_FIRST_OF).then_some(1).or(later);
+    let level = level.filter(|_| must_migrate || !must_roll);
+    plan.formed_at_level = level.or_else(|| must_migrate.then(|| draw_later_level(random)));
+    if plan.formed_at_level.is_none() || must_roll {
+        draw_roll(random, plan);
+    }
+}
+
+fn draw_later_level(random: &mut Random) -> u16 {
+    LATER_PREVIEW_LEVELS[random.index(LATER_PREVIEW_LEVELS.len())]
+}
+
+/// Has the nodes begin as 1.0.0. They are upgraded one after the other, and some are rolled back.
+fn draw_roll(random: &mut Random, plan: &mut Plan) {
+    plan.release = Release::OLDEST;
     let nodes = u64::from(plan.nodes);
     let end_ns = u64::try_from(plan.safety.as_nanos()).expect("a run is short");
     // Some upgrades are through early, others take as long as faults strike.
@@ -134,16 +124,6 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
         }
     }
     plan.operators.sort_by_key(|action| action.at_ns);
-}
-
-/// Draws one of [`RELEASED_LEVELS`] below `current`, most often the highest.
-fn draw_level(random: &mut Random, current: u16) -> u16 {
-    let below = &RELEASED_LEVELS[..RELEASED_LEVELS.partition_point(|level| *level < current)];
-    let (previous, older) = below.split_last().expect("level 10 was released");
-    match random.chance(1, ONE_SKIPS_OF) && !older.is_empty() {
-        true => older[random.index(older.len())],
-        false => *previous,
-    }
 }
 
 /// Has the plan's upgrade end with every node at the newest release; drops one that cannot.
@@ -205,23 +185,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn upgrades_start_only_from_released_levels() {
-        let older = RELEASED_LEVELS.into_iter().filter(|it| *it < FEATURE_LEVEL);
-        let released = Vec::from_iter(older.map(Release::Level).chain([Release::Earlier]));
-        let draw = |seed| Plan::draw_with(seed, &[Class::RollingUpgrade]).release;
-        let drawn = Vec::from_iter((0..200).map(draw));
-        assert!(drawn.iter().all(|it| released.contains(it)), "{drawn:?}");
-        assert!(released.iter().all(|it| drawn.contains(it)), "{drawn:?}");
-    }
-
-    #[test]
-    fn most_upgrades_start_from_the_previous_release() {
-        let mut random = Random::from_seed(0);
-        assert!((0..600).all(|_| draw_level(&mut random, 16) == 10));
-        let drawn = Vec::from_iter((0..600).map(|_| draw_level(&mut random, 17)));
-        let count = |level| drawn.iter().filter(|it| **it == level).count();
-        assert_eq!(count(10) + count(16), drawn.len());
-        assert!((50..150).contains(&count(10)), "{}", count(10));
+    fn a_roll_starts_from_1_0_0_and_a_migration_from_any_preview() {
+        let mut levels = std::collections::BTreeSet::new();
+        for seed in 0..100 {
+            let rolled = Plan::draw_with(seed, &[Class::RollingUpgrade]);
+            assert_eq!(
+                (rolled.release, rolled.formed_at_level),
+                (Release::Level(24), None)
+            );
+            let migrated = Plan::draw_with(seed, &[Class::Migration]);
+            assert_eq!(migrated.release, Release::Newest);
+            levels.insert(migrated.formed_at_level.unwrap());
+        }
+        assert_eq!(Vec::from_iter(levels), [1, 10, 16, 23]);
     }
 
     #[test]

@@ -182,7 +182,7 @@ pub enum Feature {
     Additions,
     /// So many disks in a node, at most.
     Disks(u16),
-    /// Every node runs as the newest release, unless operators have it run as another.
+    /// No migration, and every node runs as the newest release unless operators have it run as another.
     Release,
     /// Clients have the lowest numbers, blocks too.
     Numbers,
@@ -355,7 +355,7 @@ impl Feature {
             Self::Splits => plan.splits.clear(),
             Self::Additions => plan.additions.clear(),
             Self::Disks(count) => fewer_disks(script, count),
-            Self::Release => plan.release = Release::Newest,
+            Self::Release => (plan.release, plan.formed_at_level) = (Release::Newest, None),
             Self::Shards => plan.shards = 1,
             Self::DataCentres => (plan.data_centres, plan.layout) = (1, None),
             Self::Racks => (plan.racks, plan.layout) = (1, None),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use hedgerow_protocol::{FEATURE_LEVEL, LEVEL_CLUSTERED};
+use hedgerow_protocol::{FEATURE_LEVEL, OLDEST_SERVING_LEVEL};
 
 use crate::scenario::{
     ClientId, ClientOperation, HALVES_MAX, JOURNAL_SEGMENT_PAGES, OTHER_DISKS_MAX, OperatorOp,
@@ -237,9 +237,11 @@ fn check_operators(script: &Script) -> Result<(), TapeError> {
             }
             OperatorOp::Resize { disk, halves } => (*disk, *halves),
             OperatorOp::Delete { disk } => (*disk, 1),
-            OperatorOp::Restart { .. } | OperatorOp::Configure(_) | OperatorOp::SetPolicy(_) => {
+            OperatorOp::Restart { release, .. } => {
+                check_release(&place("deed.restart.release.level"), *release)?;
                 continue;
             }
+            OperatorOp::Configure(_) | OperatorOp::SetPolicy(_) => continue,
             OperatorOp::Maintenance { until_ns, .. } => {
                 let place = place("deed.maintenance.until_ns");
                 within(&place, *until_ns, 0, TIME_NS_MAX)?;
@@ -317,6 +319,13 @@ fn within(
     Err(TapeError::field(place, reason))
 }
 
+fn check_release(place: &str, release: Release) -> Result<(), TapeError> {
+    match release {
+        Release::Level(level) => within(place, level, OLDEST_SERVING_LEVEL.into(), FEATURE_LEVEL),
+        Release::Newest => Ok(()),
+    }
+}
+
 fn check_shape(script: &Script) -> Result<(), TapeError> {
     let plan = &script.plan;
     within("plan.nodes", plan.nodes, 1, NODES_MAX)?;
@@ -344,13 +353,13 @@ fn check_shape(script: &Script) -> Result<(), TapeError> {
         )?;
         within("plan.aged.live_percent", aged.live_percent, 1, 100_u8)?;
     }
-    if let Release::Level(level) = plan.release {
-        within(
-            "plan.release.level",
-            level,
-            LEVEL_CLUSTERED.into(),
-            FEATURE_LEVEL,
-        )?;
+    check_release("plan.release.level", plan.release)?;
+    if let Some(level) = plan.formed_at_level {
+        within("plan.formed_at_level", level, 1, OLDEST_SERVING_LEVEL - 1)?;
+        if plan.disaster.is_some() || plan.mirror.is_some() || plan.rot.is_some() {
+            let reason = "a plan with disaster, mirror or rot has no migration";
+            return Err(TapeError::field("plan.formed_at_level", reason));
+        }
     }
     let pages = plan.tunables.map(|one| one.paces.journal_segment_pages);
     if plan.large_io && pages < Some(JOURNAL_SEGMENT_PAGES) {

@@ -347,15 +347,11 @@ fn layout(plan: &Plan) -> String {
 
 fn release(plan: &Plan) -> String {
     let release = match plan.release {
-        Release::Earlier => "nodes run as the earlier release
-"
-        .to_owned(),
-        Release::Level(level) => format!(
-            "nodes run as the release of feature level {level}
-"
-        ),
+        Release::Level(level) => format!("nodes run as the release of feature level {level}\n"),
         Release::Newest => String::new(),
     };
+    let migration = (plan.formed_at_level)
+        .map(|level| format!("the cluster forms at feature level {level}, and is migrated\n"));
     let bursts = [
         "",
         "clients work in bursts
@@ -367,6 +363,7 @@ fn release(plan: &Plan) -> String {
         false => String::new(),
     };
     release
+        + &migration.unwrap_or_default()
         + bursts
         + &erasure
         + &plan.aged.map(Aged::text).unwrap_or_default()

@@ -1,5 +1,5 @@
-//! The mutants of how hosts log in and reach a gateway, of the trash, of rot, and of recoveries.
-//! They end the catalogue.
+//! The mutants of how hosts log in and reach a gateway, of the trash, of rot, of recoveries and
+//! of the migration. They end the catalogue.
 
 /// Declares the catalogue from the given mutants and these.
 macro_rules! catalogue_with_hosts {
@@ -65,6 +65,12 @@ macro_rules! catalogue_with_hosts {
         VanishedHoleForgotten = "vanished-hole-forgotten",
         /// A replay after a recovery skips the drained writes, although the map may have lost them.
         LostDrainNotReplayed = "lost-drain-not-replayed",
+        /// A node starts its roles although the cluster is below feature level 24.
+        GateOpensEarly = "gate-opens-early",
+        /// A migration raises the level although a node does not know feature level 24.
+        MigrationIgnoresOlderNode = "migration-ignores-older-node",
+        /// A migration goes on to the newest feature level, which only an operator may choose.
+        MigrationOvershoots = "migration-overshoots",
     }};
 }
 

@@ -7,10 +7,11 @@
 
 use std::time::Duration;
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_net::{FinaliseError, GroupClient, GroupError};
 use hedgerow_protocol::{
-    LEVEL_COUNTERS, LEVEL_GUARDS, LEVEL_HEALING, LEVEL_WRITE_LOG, NodeLevel, OLDEST_SERVING_LEVEL,
-    RootAnswer, RootQuery,
+    FEATURE_LEVEL, LEVEL_COUNTERS, LEVEL_GUARDS, LEVEL_HEALING, LEVEL_WRITE_LOG, NodeLevel,
+    OLDEST_SERVING_LEVEL, RootAnswer, RootQuery,
 };
 
 use crate::admin::Nodes;
@@ -69,7 +70,11 @@ pub(super) async fn attempt(groups: &GroupClient, nodes: &Nodes) -> Result<(), O
     if split != RootAnswer::Split(None) {
         return Err(Obstacle::Split);
     }
-    Ok(groups.finalise(OLDEST_SERVING_LEVEL, GROUP_TIMEOUT).await?)
+    let level = match active(Mutant::MigrationOvershoots) {
+        true => FEATURE_LEVEL,
+        false => OLDEST_SERVING_LEVEL,
+    };
+    Ok(groups.finalise(level, GROUP_TIMEOUT).await?)
 }
 
 fn check_nodes(nodes: &[NodeLevel]) -> Result<(), Obstacle> {
@@ -78,7 +83,9 @@ fn check_nodes(nodes: &[NodeLevel]) -> Result<(), Obstacle> {
         let names = Vec::from_iter(named.map(|node| node.name.as_str()));
         (!names.is_empty()).then(|| names.join(", "))
     };
-    if let Some(older) = names(|level| level.is_some_and(|own| own < OLDEST_SERVING_LEVEL)) {
+    if let Some(older) = names(|level| level.is_some_and(|own| own < OLDEST_SERVING_LEVEL))
+        && !active(Mutant::MigrationIgnoresOlderNode)
+    {
         return Err(Obstacle::Older(older));
     }
     names(|level| level.is_none()).map_or(Ok(()), |silent| Err(Obstacle::Silent(silent)))

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Backoff, Env, event};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::OLDEST_SERVING_LEVEL;
@@ -25,7 +26,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from
 pub(crate) async fn pass(env: &Env, groups: &GroupClient, admin_state: &AdminState) {
     loop {
         let view = groups.cluster_view(ROOT_TIMEOUT).await;
-        if is_open(groups) {
+        if is_open(groups) || active(Mutant::GateOpensEarly) {
             return;
         }
         if let Ok(view) = view {

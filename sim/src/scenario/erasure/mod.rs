@@ -96,7 +96,7 @@ fn ends_upgraded(plan: &Plan) -> bool {
             releases[node.position()] = release;
         }
     }
-    plan.has_features() && releases.iter().all(|it| *it == Release::Newest)
+    releases.iter().all(|it| *it == Release::Newest)
 }
 
 /// Whether the first disk may have `scheme`, and then survives the plan's faults if its copies would.

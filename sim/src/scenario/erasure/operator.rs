@@ -1,7 +1,6 @@
 //! [`Coding`]: the operator of erasure coding, during the faults and after them.
 //!
-//! Oracle `coding`: no disk has a scheme below its feature level; the healed cluster accepts a scheme that
-//! it can place, and turns any off.
+//! Oracle `coding`: the healed cluster accepts a scheme that it can place, and turns any off.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,8 +8,8 @@ use std::time::Duration;
 
 use hedgerow_env::{Random, Scheme};
 use hedgerow_protocol::{
-    AdminRequest, Codec, DiskEntry, DiskState, Erasure, LEVEL_ERASURE, PolicyChange, SetPolicy,
-    Topology, TrashFilter,
+    AdminRequest, Codec, DiskEntry, DiskState, Erasure, PolicyChange, SetPolicy, Topology,
+    TrashFilter,
 };
 
 use crate::oracles::census::{ASK_TIMEOUT, Census, Host, Wanted, running_hosts};
@@ -90,10 +89,7 @@ impl Coding {
             let scheme = fitting(cluster, first, &census.view.topology)
                 .into_iter()
                 .max();
-            match census.view.state.feature_level >= LEVEL_ERASURE {
-                true => set(console, first, change_to(scheme.filter(|_| stays_coded), 1)).await,
-                false => Ok(()),
-            }
+            set(console, first, change_to(scheme.filter(|_| stays_coded), 1)).await
         };
         console.until(ORACLE, settle).await
     }
@@ -117,13 +113,6 @@ async fn round(console: &Console, random: &mut Random, ends_ns: u64) -> Option<(
     let listed = console.run_on(&node, ASK_TIMEOUT, listing).await??;
     for entry in &listed.entries {
         let is_coded = entry.options.erasure().is_some();
-        if is_coded && listed.feature_level < LEVEL_ERASURE {
-            let text = format!(
-                "disk {} has a scheme before its feature level",
-                entry.record.name
-            );
-            cluster.alarm().raise(Failure::correctness(ORACLE, text));
-        }
         let is_due = random.chance(1, if is_coded { ONE_CHANGES_OF } else { 2 });
         if !is_due || !may_change(cluster.plan(), entry) || cluster.world().now_ns() >= ends_ns {
             continue;

@@ -56,12 +56,7 @@ async fn step(session: &mut Session<'_>, random: &mut Random) -> Option<()> {
         FileKind::Symlink,
         FileKind::Fifo,
     ];
-    let steps = if session.workload.has_version_4() {
-        48
-    } else {
-        40
-    };
-    match random.below(steps) {
+    match random.below(48) {
         0..6 if has_room => create(session, tree, kinds[random.index(6) % 4], random).await,
         6 if has_room => link(session, tree, &file, random).await,
         0..9 => {
@@ -117,7 +112,7 @@ pub(super) async fn change(
 ) -> Option<()> {
     session.history(|history| history.begin(tree.clone()))?;
     let is_version_4 = matches!(call, Call::SetXattr(..))
-        || (nfs4::has_both_versions(&call) && session.draw_version_4(random));
+        || (nfs4::has_both_versions(&call) && random.chance(1, 3));
     let reply = session.ask_in_version(&call, is_version_4).await?;
     let created = tree.entries().find(|(_, file)| file.handle.is_none());
     let created = created.map(|(path, _)| path.clone());

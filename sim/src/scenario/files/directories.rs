@@ -74,9 +74,7 @@ async fn use_directory(session: &mut Session<'_>, random: &mut Random) -> Option
             ));
         }
     }
-    if session.workload.has_version_4() {
-        use_xattrs(session, file, random).await?;
-    }
+    use_xattrs(session, file, random).await?;
     walk(session, directory, names.clone(), false, random).await?;
     walk(session, directory, names, true, random).await?;
     session.ask(&Call::RemoveDirectory(entry)).await?;

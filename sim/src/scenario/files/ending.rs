@@ -32,7 +32,7 @@ pub(super) async fn finish(workload: &Arc<Workload>) -> Result<(), Failure> {
     come_to_rest(workload).await?;
     workload.spawn(make_clone(Arc::clone(workload)));
     await_idle(workload).await?;
-    if workload.cluster.plan().wide_draws && workload.has_version_4() {
+    if workload.cluster.plan().wide_draws {
         workload.spawn(failovers::after_faults(Arc::clone(workload)));
         await_idle(workload).await?;
         workload.spawn(open_files::after_faults(Arc::clone(workload)));

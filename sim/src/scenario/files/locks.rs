@@ -62,7 +62,7 @@ struct Contest<'a> {
 
 pub(super) async fn work(workload: std::sync::Arc<Workload>) {
     let mut random = workload.random("lock contests", 0);
-    while workload.has_version_4() && workload.next_step(&mut random, PAUSE_MS_MAX).await {
+    while workload.next_step(&mut random, PAUSE_MS_MAX).await {
         if workload.cluster.plan().wide_draws && random.chance(1, ONE_IS_TRIAL_OF) {
             Box::pin(failovers::under_faults(&workload, &mut random)).await;
         } else {

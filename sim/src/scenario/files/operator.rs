@@ -26,7 +26,6 @@ use crate::scenario::objects::any_settings;
 use crate::scenario::requests::{Answer, any};
 use crate::scenario::run::{ASK_TIMEOUT, LOOK_PAUSE};
 use crate::scenario::snapshots::reference;
-use crate::scenario::upgrades::Release;
 use crate::world::NodeIndex;
 
 /// The name of every share begins with this.
@@ -331,8 +330,6 @@ async fn revert_when_unused(workload: &Workload, snapshot: &View) -> Option<()> 
 
 /// A client that had the share mounted before its revert changes nothing in it.
 async fn check_stale(workload: &Workload, snapshot: &View, undone: &[History]) -> Option<()> {
-    // Older feature levels keep the handles.
-    (workload.cluster.plan().release == Release::Newest).then_some(())?;
     let view = View {
         snapshot: None,
         ..snapshot.clone()

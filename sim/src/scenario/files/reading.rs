@@ -48,12 +48,8 @@ async fn read_file(
     if stat.kind != FileKind::Regular {
         return Some(file);
     }
-    if session.workload.has_version_4() {
-        file.xattr = (session
-            .ask_in_version(&Call::Xattr(handle, XATTR), true)
-            .await?)
-            .data;
-    }
+    let xattr = Call::Xattr(handle, XATTR);
+    file.xattr = session.ask_in_version(&xattr, true).await?.data;
     // The shared file's size depends on the other clients.
     let size = if path == SHARED {
         WINDOWS[0].end

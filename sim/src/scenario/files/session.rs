@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::Random;
 use hedgerow_namespace::files::FileHandle;
 use hedgerow_nfs::client::{CallError, Client, ClientError, Status, Transport};
 
@@ -111,11 +110,6 @@ impl<'a> Session<'a> {
     pub(super) fn done(&self, step: &'static str) -> Option<()> {
         self.workload.count(step);
         Some(())
-    }
-
-    /// Whether to send a call in version 4 that both versions have.
-    pub(super) fn draw_version_4(&self, random: &mut Random) -> bool {
-        self.workload.has_version_4() && random.chance(1, 3)
     }
 
     /// A call of version 3 that must succeed.

@@ -13,7 +13,6 @@ use crate::scenario::cluster::{Cluster, cluster_of};
 use crate::scenario::console::Console;
 use crate::scenario::operations::identity_seed;
 use crate::scenario::run::nanoseconds;
-use crate::scenario::upgrades::Release;
 use crate::world::NodeIndex;
 
 /// A share, or the snapshot of it with this name.
@@ -96,11 +95,6 @@ impl Workload {
             Some(name) => Some(act(&mut share.snapshots.get_mut(name)?.trees)),
             None => Some(act(&mut share.trees)),
         })?
-    }
-
-    /// Whether every node serves NFSv4.2 and locks from the start.
-    pub(super) fn has_version_4(&self) -> bool {
-        self.cluster.plan().release == Release::Newest
     }
 
     /// The shares that clients may use.

@@ -109,7 +109,7 @@ pub(super) async fn write_stable(
 ) -> Option<()> {
     let writes = [any_write(session, path, random)];
     let call = Call::Write(tree.handle(path), writes[0].clone(), Stability::Stable);
-    let is_version_4 = session.draw_version_4(random);
+    let is_version_4 = random.chance(1, 3);
     apply(session, tree, path, (&call, &writes), is_version_4).await?;
     session.done(["write-stable", "write-v4"][usize::from(is_version_4)])
 }
@@ -125,7 +125,7 @@ pub(super) async fn write_unstable(
     let writes = Vec::from_iter((0..count).map(|_| any_write(session, path, random)));
     let open = begin(session, &tree, path, &writes)?;
     let handle = tree.handle(path);
-    let is_version_4 = session.draw_version_4(random);
+    let is_version_4 = random.chance(1, 3);
     loop {
         let mut verifiers = Vec::new();
         for write in &writes {

@@ -28,7 +28,6 @@ use super::workload::{CONTAINER_BYTES, Workload};
 use crate::scenario::deep_damage::may_lose_writes;
 use crate::scenario::run::on_node;
 use crate::scenario::tuning::SMALL_BLOB_BYTES_MAX;
-use crate::scenario::upgrades::Release;
 use crate::scenario::{Class, Cluster, Failure, Plan};
 use crate::world::{FaultAction, FaultNumber, NodeIndex, NodeStatus};
 
@@ -60,10 +59,8 @@ const ARRIVAL_MS: u64 = 200;
 const LANDING_MS: u64 = 2_000;
 const RETRY_PAUSE_MS: u64 = 200;
 
-/// Older nodes take fills as plain writes, which may land late.
 pub(in crate::scenario) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    plan.imports =
-        plan.release == Release::Newest && Class::Imports.is_due(random, ONE_SEED_OF, wanted);
+    plan.imports = Class::Imports.is_due(random, ONE_SEED_OF, wanted);
 }
 
 /// Runs one import that succeeds and one that fails on the healed cluster, if the plan has the class.

@@ -55,9 +55,6 @@ const ONE_SEED_OF: u64 = 5;
 const PAUSE_MS_MAX: u64 = 6_000;
 
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    if !plan.has_features() {
-        return;
-    }
     let mut is_due = |class: Class| class.is_due(random, ONE_SEED_OF, wanted);
     (plan.clustered, plan.pair) = (is_due(Class::Clustered), is_due(Class::Pair));
     if plan.clustered && !plan.pair {
@@ -113,7 +110,7 @@ impl Hosts {
     }
 
     fn start_iscsi(cluster: &Cluster) -> Option<Arc<Workload>> {
-        if !cluster.plan().has_hosts() || !cluster.plan().has_features() {
+        if !cluster.plan().has_hosts() {
             return None;
         }
         let workload = Arc::new(Workload::new(cluster, DISK));

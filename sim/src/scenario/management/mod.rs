@@ -35,8 +35,7 @@ use super::run::{LOOK_PAUSE, SERVE_TIMEOUT, nanoseconds};
 const ONE_SEED_OF: u64 = 3;
 
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    let is_due = Class::Management.is_due(random, ONE_SEED_OF, wanted);
-    plan.management = is_due && plan.has_features();
+    plan.management = Class::Management.is_due(random, ONE_SEED_OF, wanted);
 }
 
 /// The running workload, if the plan has one.
@@ -50,7 +49,7 @@ pub(super) struct Management {
 impl Management {
     /// Starts the actors, which work until the faults end.
     pub(super) fn start(cluster: &Cluster) -> Arc<Self> {
-        let is_planned = cluster.plan().management && cluster.plan().has_features();
+        let is_planned = cluster.plan().management;
         let this = Arc::new(Self {
             cluster: cluster.clone(),
             caller: Caller::new(cluster),

@@ -27,7 +27,6 @@ use crate::scenario::classes::Class;
 use crate::scenario::failure::Failure;
 use crate::scenario::plan::Plan;
 use crate::scenario::requests::demand;
-use crate::scenario::upgrades::Release;
 use crate::scenario::webhooks::webhook;
 
 const ORACLE: &str = "events";
@@ -47,10 +46,9 @@ const SMALL_LIMIT_MAX: u64 = 12;
 /// Longer than a holder pauses between attempts, so that few surveys are needed.
 const DRAIN_PAUSE: Duration = Duration::from_secs(5);
 
-/// No released feature level has events, so a rolling upgrade has none.
 pub(in crate::scenario) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     let is_due = Class::Events.is_due(random, ONE_SEED_OF, wanted);
-    plan.events = is_due && plan.objects && plan.release == Release::Newest;
+    plan.events = is_due && plan.objects;
     if wanted.contains(&Class::Events) {
         plan.pause = plan.pause.max(DISK_PAUSE);
     }

@@ -45,6 +45,7 @@ pub(super) struct Locked {
     lock: Lock,
 }
 
+/// Not in a rolling upgrade: at feature level 24 an unset `lock-override` refuses nothing.
 pub(super) async fn work(workload: &Arc<Workload>) {
     let (mut random, mut bucket) = (workload.random("object locks", 0), None);
     while workload.cluster.plan().release == Release::Newest

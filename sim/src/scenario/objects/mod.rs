@@ -50,8 +50,7 @@ const CLIENTS: u64 = 3;
 /// One of four mixed seeds has this workload, and a third of those encrypt objects.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     let is_needed = wanted.contains(&Class::EncryptedObjects) || wanted.contains(&Class::Events);
-    let is_due = Class::Objects.is_due(random, 4, wanted) || is_needed;
-    plan.objects = is_due && plan.has_features();
+    plan.objects = Class::Objects.is_due(random, 4, wanted) || is_needed;
     plan.encrypted_objects = Class::EncryptedObjects.is_due(random, 3, wanted) && plan.objects;
 }
 
@@ -61,7 +60,7 @@ pub(super) struct Objects(Option<Arc<Workload>>);
 impl Objects {
     /// Starts the actors, which work until the faults end.
     pub(super) fn start(cluster: &Cluster) -> Self {
-        if !cluster.plan().objects || !cluster.plan().has_features() {
+        if !cluster.plan().objects {
             return Self(None);
         }
         if cluster.plan().encrypted_objects {

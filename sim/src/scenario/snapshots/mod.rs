@@ -45,8 +45,7 @@ const ACTORS: u64 = 2;
 /// Two of five mixed seeds have this workload.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     let is_drawn = random.chance(2, 5) && !wanted.contains(&Class::Events);
-    let is_due = is_drawn || wanted.contains(&Class::Snapshots);
-    plan.snapshots = is_due && plan.has_features();
+    plan.snapshots = is_drawn || wanted.contains(&Class::Snapshots);
 }
 
 /// The running workload, if the plan has one.
@@ -58,7 +57,7 @@ pub(super) struct Snapshots {
 impl Snapshots {
     /// Starts the actors, which work until the faults end.
     pub(super) fn start(cluster: &Cluster, agents: &Arc<Agents>) -> Self {
-        let is_planned = cluster.plan().snapshots && cluster.plan().has_features();
+        let is_planned = cluster.plan().snapshots;
         let this = Self {
             workload: is_planned.then(|| Arc::new(Workload::new(cluster, agents))),
             have_stopped: Arc::default(),

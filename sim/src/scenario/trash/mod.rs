@@ -40,7 +40,7 @@ const SERVICE: &str = "trash-service";
 /// Of so many mixed seeds, one has this workload.
 const ONE_SEED_OF: u64 = 2;
 
-/// No released feature level has a trash, so a rolling upgrade has none of this workload.
+/// Feature level 24 has no trash, so a rolling upgrade has none of this workload.
 pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     // Few seeds have aged pools, and only those stay full.
     let is_due = Class::Trash.is_due(random, ONE_SEED_OF, wanted) || plan.aged.is_some();

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use futures_util::future::{join, join_all};
-use hedgerow_protocol::{LEVEL_NVME, protocol_version_of};
 
 use super::host::{Host, Path};
 use super::mishap::Schedule;
@@ -96,7 +95,7 @@ pub(super) async fn drill(workload: Arc<Workload>) {
     // The members of a pair are one port, so a second node need not be a second path.
     let has_other_path =
         !workload.cluster.plan().pair && busy.paths().iter().any(|path| path.node != holder);
-    if has_other_path && can_hand_over(&workload) {
+    if has_other_path {
         (workload.console).note(format!("waiting for a hand-over from {holder}"));
         let link = LostLink::begin(&busy, holder);
         join(use_all(&busy, Access::Write), link.time_out()).await;
@@ -107,14 +106,6 @@ pub(super) async fn drill(workload: Arc<Workload>) {
     }
     busy.stop();
     idle.stop();
-}
-
-/// An unfinished upgrade can leave nodes of a release from before NVMe. The simulator lets them
-/// serve it, but they cannot ask or answer whether a host has a session.
-fn can_hand_over(workload: &Workload) -> bool {
-    let cluster = &workload.cluster;
-    let mut releases = cluster.indexes().into_iter().map(|it| cluster.release(it));
-    releases.all(|release| release.versions().newest >= protocol_version_of(LEVEL_NVME))
 }
 
 async fn use_all(host: &Arc<Host>, access: Access) {

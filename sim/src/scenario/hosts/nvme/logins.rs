@@ -6,13 +6,12 @@
 use std::sync::Arc;
 
 use hedgerow_nvme::host::{Controller, HostError};
-use hedgerow_protocol::{DiskEdit, Edit, HostLoginsEdit, LEVEL_HOST_LOGINS, NvmeSecret};
+use hedgerow_protocol::{DiskEdit, Edit, HostLoginsEdit, NvmeSecret};
 
 use super::RETRY_PAUSE_MS;
 use super::host::{CONNECT_TIMEOUT, Host};
 use super::masks::change_disk;
 use super::mishap::Schedule;
-use crate::oracles::census::Census;
 use crate::scenario::hosts::workload::Workload;
 
 pub(super) const ORACLE: &str = "nvme-logins";
@@ -20,10 +19,6 @@ const SECRET: &str = "DHHC-1:00:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQHMnzFi
 const AUTHENTICATION_REQUIRED: u16 = 0x191;
 
 pub(super) async fn drill(workload: Arc<Workload>) {
-    let census = Census::take(&workload.cluster).await;
-    if !census.is_ok_and(|it| it.view.state.feature_level >= LEVEL_HOST_LOGINS) {
-        return;
-    }
     let host = Host::start(Arc::clone(&workload), 1, Schedule::default()).await;
     let mut random = host.random("logins", 0);
     let node = host.optimized(&mut random).await.node;

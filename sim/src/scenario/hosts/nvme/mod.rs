@@ -59,13 +59,13 @@ const NO_SPACE: u16 = 0x81;
 const READ_ERROR: u16 = 0x281;
 
 pub(in crate::scenario) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
-    plan.nvme = plan.has_features() && Class::Nvme.is_due(random, ONE_SEED_OF, wanted);
+    plan.nvme = Class::Nvme.is_due(random, ONE_SEED_OF, wanted);
 }
 
 /// Starts the actors, if the plan has the class.
 pub(super) fn start(cluster: &Cluster) -> Option<Arc<Workload>> {
     let plan = cluster.plan();
-    let workload = (plan.nvme && plan.has_features()).then(|| Workload::new(cluster, DISK));
+    let workload = plan.nvme.then(|| Workload::new(cluster, DISK));
     let workload = Arc::new(workload?);
     workload.spawn(operator::take_snapshots(Arc::clone(&workload)));
     workload.spawn(resize_from_time_to_time(Arc::clone(&workload)));
