@@ -64,7 +64,7 @@ impl Buckets {
     ) -> Result<BucketReply, AdminError> {
         let entry = self.lookup.bucket_seen(caller.tenant(), bucket).await?;
         self.holders.proxy_for_contents(&entry.disk.record)?;
-        let action = self.attributed(ObjectChange::Put(object), caller);
+        let action = attributed(ObjectChange::Put(object), caller);
         match self.holders.serve_object(&entry, action, data).await? {
             ObjectReply::Head(head) => Ok(BucketReply::Object(head)),
             _ => Err(unexpected_object_reply()),

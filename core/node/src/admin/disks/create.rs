@@ -1,7 +1,7 @@
 //! The one path that creates a disk or a share.
 
 use hedgerow_env::TenantId;
-use hedgerow_protocol::{ClassRecord, DiskEdit, DiskRecord, DiskReport, Policy};
+use hedgerow_protocol::{ClassRecord, DiskEdit, DiskRecord, DiskReport};
 
 use super::{Disks, settings};
 use crate::control::AdminError;
