@@ -29,8 +29,8 @@ use hedgerow_env::{BoxFuture, Env, GroupId, Instant};
 use hedgerow_net::{Caller, Directory, Message, Refusal, RefusalCode, Service, VersionRange};
 use hedgerow_protocol::{
     CodingQuery, GroupBody, GroupReply, GroupRequest, MemberId, ROOT_GROUP, RootAnswer,
-    RootCommand, RootReply, RootRequest, ShardRefusal, ShardReply, ShardRequest, SnapshotCommand,
-    WatchReport, decode, encode,
+    RootCommand, RootReply, RootRequest, ShardReply, ShardRequest, SnapshotCommand, WatchReport,
+    decode, encode,
 };
 use tokio::sync::Notify;
 

@@ -358,19 +358,13 @@ impl Volumes {
             return Ok(self.0.virtual_addresses.clone());
         }
         let path = format!("/pairs?limit={PAGE_DISKS}");
-        let page = self.get_if_allowed(&path).await?.unwrap_or_default();
+        let page: Value = match self.0.get(&path).await {
+            Err(error) if error.kind == Kind::Forbidden => Value::Null,
+            page => page?,
+        };
         let pairs = page["items"].as_array().into_iter().flatten();
         let address = |pair: &Value| pair["address"].as_str()?.parse().ok();
         Ok(pairs.filter_map(address).collect())
-    }
-
-    /// `None` if the token's role is too low, and `null` if the cluster is too old to have it.
-    async fn get_if_allowed(&self, path: &str) -> Result<Option<Value>> {
-        match self.0.get(path).await {
-            Err(error) if error.kind == Kind::Forbidden => Ok(None),
-            Err(error) if error.kind != Kind::Unavailable => Ok(Some(Value::Null)),
-            answer => answer.map(Some),
-        }
     }
 
     /// Ends the reservation of the host of `initiator`, or of whoever has it. That host is fenced.

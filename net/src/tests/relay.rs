@@ -73,7 +73,7 @@ struct Scene {
 }
 
 async fn scene() -> Scene {
-    let mut cluster = Cluster::new();
+    let cluster = Cluster::new();
     let client = cluster.node(1).await;
     let led = cluster.node(LEADER).await;
     let following = cluster.node(FOLLOWER).await;

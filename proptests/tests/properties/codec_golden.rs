@@ -328,7 +328,7 @@ fn check_vectors<T: Envelope + Debug>() {
     for (printed, written) in vectors {
         let bytes = bytes_of(written);
         if is_removed(&name, printed) {
-            let refusal = decode::<T>(&bytes).unwrap_err().to_string();
+            let refusal = decode::<T>(&bytes).expect_err(printed).to_string();
             assert!(refusal.contains("no longer supported"), "{refusal}");
             continue;
         }

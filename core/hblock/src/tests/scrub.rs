@@ -1,7 +1,7 @@
 //! An operator's scrub, on a small cluster of fakes.
 
 use hedgerow_env::StoreId;
-use hedgerow_protocol::{HBlockRequest, NameState, ScrubAction, ScrubProgress};
+use hedgerow_protocol::{NameState, ScrubAction, ScrubProgress};
 
 use super::driver::placed;
 use crate::testing::{Cluster, blob, name};

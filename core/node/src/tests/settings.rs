@@ -1,7 +1,7 @@
 //! The settings of a disk through changes and copies.
 
 use hedgerow_admin::{AdminClient, DiskDetails, ErrorCode};
-use hedgerow_protocol::{Codec, Policy};
+use hedgerow_protocol::Codec;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value, json};
 

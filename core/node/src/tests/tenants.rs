@@ -10,8 +10,8 @@ use hedgerow_admin::{
 use hedgerow_env::{Generation, TenantId, VirtualDiskId};
 use hedgerow_ports::{BlockCatalog as _, OperationTag};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskEdit, Extensions, PlacementRule, Policy, PolicyChange, Principal,
-    RefusalKind, Role, SetPolicy, TenancyRequest,
+    AdminReply, AdminRequest, DiskEdit, Extensions, Policy, PolicyChange, Principal, RefusalKind,
+    Role, SetPolicy, TenancyRequest,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value, json};

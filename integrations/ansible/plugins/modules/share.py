@@ -110,8 +110,6 @@ class Share(Volume):
     def body(self, fields: Json) -> Json:
         if "exports" in fields:
             exports = [{"read_only": False, **_given(export)} for export in fields["exports"]]
-            # A cluster of an earlier release refuses these keys, even at their defaults.
-            exports = [dict(it for it in one.items() if it not in NO_TLS) for one in exports]
             fields = {**fields, "exports": exports}
         return super().body(fields)
 

@@ -245,9 +245,6 @@ class HedgerowDriver(driver.ISCSIDriver):
             service_class = self._api.request("GET", f"/classes/{quote(fields['class'], safe='')}")
         fields, fixed = policy.complete(fields, service_class)
         disk = self._api.request("GET", _path(volume))
-        if fields["erasure"] == "off" and "erasure" not in disk:
-            # A node of an earlier release refuses the key.
-            del fields["erasure"]
         return fields, policy.conflicts(fixed, disk)
 
     def _create(self, path: str, volume: objects.Volume, fields: Json) -> Json:

@@ -17,9 +17,8 @@ use hedgerow_env::{
 };
 use hedgerow_net::{Caller, GroupClient, Message, Origin, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    AccessReply, AdminReply, AdminRequest, BucketRequest, BucketTransfer, KmsReply, KmsRequest,
-    PkiRequest, Principal, RecoveryRequest, Role, SnapshotRequest, TRANSFER_BYTES_MAX, decode,
-    encode,
+    AdminReply, AdminRequest, BucketRequest, BucketTransfer, KmsReply, KmsRequest, PkiRequest,
+    Principal, RecoveryRequest, Role, SnapshotRequest, TRANSFER_BYTES_MAX, decode, encode,
 };
 use tokio::sync::oneshot;
 

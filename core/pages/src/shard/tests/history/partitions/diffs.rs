@@ -1,7 +1,5 @@
 //! The rows that differ between two snapshots.
 
-use hedgerow_protocol::{GroupBody, ShardRequest};
-
 use super::super::reverts::revert;
 use super::*;
 
