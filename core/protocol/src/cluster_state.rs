@@ -12,7 +12,7 @@ use hedgerow_env::{NodeId, StoreId};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
-use crate::{Extensions, LEVEL_HEALING, NodeRecord, NodeState, Topology};
+use crate::{Extensions, NodeRecord, NodeState, Topology};
 
 /// What an operator sets for the whole cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,12 +137,6 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
-    /// Whether the root has committed the level that brought this state.
-    #[must_use]
-    pub fn can_heal(&self) -> bool {
-        self.feature_level >= LEVEL_HEALING
-    }
-
     /// The row of `node`, if it has one.
     #[must_use]
     pub fn node(&self, node: NodeId) -> Option<&NodeStatus> {

@@ -64,15 +64,6 @@ pub const LEVEL_FAN_OUT: u16 = 13;
 /// The feature level that brought lost ranges, recovery and scheduled backups.
 pub const LEVEL_RECOVERY: u16 = 14;
 
-/// The feature level at which every gateway serves every share, with NFSv4.2 and locks for NFSv3.
-pub const LEVEL_FORWARDING: u16 = 15;
-
-/// The feature level that brought the encryption of single objects.
-pub const LEVEL_SSE: u16 = 16;
-
-/// The feature level that brought the history of load and space, and alerts by mail.
-pub const LEVEL_MONITORING: u16 = 16;
-
 /// The feature level that brought write logs, and larger containers for large disks.
 pub const LEVEL_WRITE_LOG: u16 = 17;
 
@@ -92,9 +83,6 @@ pub const LEVEL_MIRRORS: u16 = 20;
 /// The feature level that brought host NQNs in a disk's list of initiators, and holders that
 /// abandon a disk.
 pub const LEVEL_NVME: u16 = 21;
-/// The feature level that brought limited and imported access keys, temporary credentials, policy
-/// variables and event notifications.
-pub const LEVEL_APPLICATIONS: u16 = 22;
 /// The feature level that brought the renaming of disks, and the history and silences of alerts.
 pub const LEVEL_OPERATIONS: u16 = 23;
 /// The feature level at which corrupt data can be marked as lost.

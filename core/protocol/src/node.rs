@@ -37,7 +37,7 @@ pub enum NodeRequest {
         /// to one of them.
         initialise: bool,
     },
-    /// A liveness probe. Latency is not sampled by it: RPC's pings do that, on every connection.
+    /// A liveness probe, which only 1.0.0 sends, below feature level 3.
     Heartbeat {
         /// The sender.
         from: NodeId,
