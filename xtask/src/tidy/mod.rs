@@ -6,6 +6,7 @@
 mod code;
 mod documents;
 mod layers;
+mod levels;
 mod manifests;
 mod mutants;
 mod sources;
@@ -127,6 +128,10 @@ const RULES: &[Rule] = &[
     Rule {
         holds: "a renamed Rust item leaves no deprecated alias",
         check: sources::aliases,
+    },
+    Rule {
+        holds: "code behind a node's gate tests for no feature level that every cluster has",
+        check: levels::old_levels,
     },
     Rule {
         holds: "every Rust file opens with its //! documentation",

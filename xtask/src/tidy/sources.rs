@@ -90,7 +90,7 @@ const SEAMS: &[&str] = &[
     "net/src/tcp/virtual_address.rs",
 ];
 /// What runs on a machine alone.
-const TESTS: &[&str] = &[
+pub(super) const TESTS: &[&str] = &[
     "/tests",
     "tests.rs",
     "/testing",
