@@ -6,6 +6,7 @@
 
 mod changes;
 mod flash;
+mod level;
 mod list;
 mod marking;
 mod metadata;
@@ -248,9 +249,15 @@ impl Stores {
         hedgerow_pages::repair::StateFiles::new(self.env.clone(), self.metadata_directory())
     }
 
-    /// The cluster is migrated, which lets the next start move the metadata.
-    pub(crate) async fn note_migrated(&self) {
-        metadata::note_migrated(&self.system).await;
+    /// Records that the cluster, which is migrated, has `feature_level`. Returns [`Stores::seen_level`].
+    pub(crate) async fn note_level(&self, feature_level: u16) -> u16 {
+        level::note(&self.system, feature_level).await;
+        self.seen_level()
+    }
+
+    /// The highest level that was recorded; 0 if none was.
+    pub(crate) fn seen_level(&self) -> u16 {
+        level::seen(&self.system)
     }
 
     /// Whether the metadata is in the first pool.

@@ -50,6 +50,7 @@ mod pools;
 mod proofs;
 mod reach;
 mod records;
+mod recovery_levels;
 mod refusals;
 mod replicas;
 mod resizes;

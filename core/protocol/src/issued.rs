@@ -1,5 +1,5 @@
 //! What the cluster has issued to its clients, and its suspension by a recovery from a stale root.
-//! Feature level 25; docs/protocol/recovery.md.
+//! It needs no feature level, and release 1.0.0 ignores it; docs/protocol/recovery.md.
 //!
 //! Invariant: whatever was issued before [`Suspension::before`] is refused unless it has a
 //! confirmation. No record of a token, key or certificate stores that it is suspended. Those

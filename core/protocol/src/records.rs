@@ -60,7 +60,7 @@ impl RecordTable {
     pub const SILENCES: Self = Self(18);
     /// The disks that may lack acknowledged writes, by id. Level 24.
     pub const MISSING_WRITES: Self = Self(19);
-    /// The suspension after a recovery from a stale root, and its confirmations. Level 25.
+    /// The suspension after a recovery from a stale root, and its confirmations.
     pub const SUSPENSION: Self = Self(24);
 }
 

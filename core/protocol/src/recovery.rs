@@ -229,6 +229,8 @@ pub enum RecoveryCall {
         /// The last name of the page before.
         after: Option<BlobName>,
     },
+    /// The highest feature level that it has seen its cluster at. Needs recovery mode.
+    Level,
 }
 
 /// The answer to a [`RecoveryCall`]; a failure is [`crate::NodeReply::Refused`].
@@ -260,6 +262,8 @@ pub enum RecoveryAnswer {
         /// What the next page comes after, if there is one.
         next: Option<BlobName>,
     },
+    /// To `Level`; 0 if it has recorded none.
+    Level(u16),
 }
 
 /// Plans or applies a recovery.

@@ -106,6 +106,7 @@ impl RecoveryMode {
             RecoveryCall::Damaged { store, after } => {
                 copies::damaged(&open(store)?, after).await.map_err(text)
             }
+            RecoveryCall::Level => Ok(RecoveryAnswer::Level(self.stores.seen_level())),
             RecoveryCall::Enter(new) => {
                 if (self.applied()).is_some_and(|own| own.coordinator.node == self.own.node) {
                     return Err("it has applied another recovery".into());

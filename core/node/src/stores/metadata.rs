@@ -13,7 +13,7 @@ use super::list::Listed;
 /// The value of the superblock that names the directory, unless that is the usual one.
 const KEY: &[u8] = b"pages.directory";
 /// The value that is there once the cluster is migrated, which keeps out builds which would not look on flash.
-const MAY_LEAVE_KEY: &[u8] = b"pages.may-leave";
+pub(super) const MAY_LEAVE_KEY: &[u8] = b"pages.may-leave";
 /// A file by which two paths show to be one directory.
 const PROBE_NAME: &str = "probe";
 /// The usual directory, in the first pool.
@@ -98,16 +98,6 @@ async fn is_there_already(env: &Env, from: &str, to: &str) -> Result<bool, DiskE
     let seen = descriptors::list(env, from).await;
     env.disk().remove(&probe).await?;
     Ok(seen?.iter().any(|name| name == PROBE_NAME))
-}
-
-/// Lets a later start move the metadata, now that the cluster is migrated.
-pub(super) async fn note_migrated(system: &Store) {
-    let superblock = system.superblock();
-    if !superblock.has_value(MAY_LEAVE_KEY) {
-        // The next report tries again.
-        let noted = superblock.update(|it| it.values.insert(MAY_LEAVE_KEY.to_vec(), Vec::new()));
-        drop(noted.await);
-    }
 }
 
 fn advise(env: &Env, system: &Store, pools: &[Listed]) {

@@ -11,7 +11,7 @@ use hedgerow_protocol::{Principal, Role, RootCommand, RootOutcome};
 use super::cluster::{A_WHILE, Cluster, Machine};
 
 /// Three nodes that have formed a cluster at `level`. Nodes that start from now on are this build.
-async fn formed_at(level: u16) -> (Cluster, [Machine; 3]) {
+pub(super) async fn formed_at(level: u16) -> (Cluster, [Machine; 3]) {
     let mut cluster = Cluster::empty();
     (cluster.feature_level, cluster.has_portals) = (Some(level), true);
     let machines = [
@@ -23,7 +23,7 @@ async fn formed_at(level: u16) -> (Cluster, [Machine; 3]) {
     (cluster, machines)
 }
 
-async fn level_at(machine: &Machine) -> u16 {
+pub(super) async fn level_at(machine: &Machine) -> u16 {
     let levels = machine.admin().feature_levels().await.unwrap();
     levels.feature_level
 }

@@ -20,7 +20,7 @@ use super::peers::{add, invite, only_peer, set_dialer, start};
 use crate::{CertificateOrder, LocalAuthority, Signer, TrustedAuthority};
 
 /// Returns its secret.
-async fn token(admin: &AdminClient, name: &str) -> String {
+pub(super) async fn token(admin: &AdminClient, name: &str) -> String {
     let new = NewToken {
         name: name.into(),
         role: RoleName::Admin,

@@ -109,7 +109,7 @@ pub(crate) async fn keep_reported(
     stores: Arc<Stores>,
     own: NodeRecord,
 ) {
-    let (mut reporter, mut joined) = (Reporter::default(), env.now());
+    let (mut reporter, mut joined, mut noted_level) = (Reporter::default(), env.now(), 0);
     for sequence in 1.. {
         env.sleep(PERIOD).await;
         let view = groups.directory().view();
@@ -142,7 +142,9 @@ pub(crate) async fn keep_reported(
             continue;
         }
         let state = view.state;
-        stores.note_migrated().await;
+        if noted_level < state.feature_level {
+            noted_level = stores.note_level(state.feature_level).await;
+        }
         for store in &listed {
             // A suspect store gets few writes, and only a write shows whether it is still slow.
             let row = state.store(store.id());

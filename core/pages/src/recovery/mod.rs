@@ -147,6 +147,7 @@ impl Coordinator {
             table: table_of(&former.table, ranges, &me),
             survivors: survivors.records(),
             is_complete: root_group.is_complete && shards.iter().all(|it| it.group.is_complete),
+            feature_level: sources.feature_level(&former, &survivors).await?,
         };
         let cluster = founding.cluster;
         let inputs = (&survivors, &former);

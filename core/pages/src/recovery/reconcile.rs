@@ -41,6 +41,8 @@ pub(super) struct Work<'a> {
     pub(super) shards: Vec<Shard>,
     /// The log index of the last change to any draft.
     pub(super) index: u64,
+    /// That of the new cluster.
+    pub(super) feature_level: u16,
     pub(super) disks: Refounded,
     pub(super) traces: Traces,
     /// The disks that may lack staged writes.
@@ -89,6 +91,7 @@ impl<'a> Work<'a> {
             root_group,
             shards,
             index,
+            feature_level: 0,
             disks: Refounded::default(),
             traces: Traces::default(),
             unsure: BTreeSet::new(),
@@ -118,6 +121,7 @@ impl<'a> Work<'a> {
         let holdings = self.list_containers().await?;
         self.list_damaged().await?;
         let is_complete = founding.is_complete;
+        self.feature_level = founding.feature_level;
         self.refound(founding, &holdings).await?;
         for at in (0..self.shards.len()).filter(|_| !is_complete) {
             self.pin_again(at).await?;
@@ -220,8 +224,8 @@ impl<'a> Work<'a> {
                 "reading {}",
                 GroupName(self.shards[at].group.group)
             ));
-            let index = self.next_index();
-            while (draft.edit(move |it| shard::prepare(it, index, (range, epoch)))).await? {}
+            let (index, level) = (self.next_index(), self.feature_level);
+            while (draft.edit(move |it| shard::prepare(it, index, (range, epoch), level))).await? {}
             traces = (draft.read(move |view| traces.add(view).map(|()| traces))).await?;
             draft.flush().await?;
         }

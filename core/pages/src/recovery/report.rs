@@ -20,6 +20,9 @@ const CONTAINERS_TRIED: u64 = 4096;
 /// Ranges that are listed of one disk, and of all: the report is one message.
 const DISK_RANGES_MAX: usize = 4096;
 const RANGES_MAX: usize = 1 << 17;
+/// Until level 25 nothing keeps release 1.0.0 out of the cluster.
+const ROLLBACK_WARNING: &str = "A node of release 1.0.0 ignores the suspension. Start none in this \
+    cluster until you have revoked what must stay out. `hedgerow cluster upgrade` keeps 1.0.0 out.";
 
 pub(super) async fn write(
     work: &mut Work<'_>,
@@ -217,6 +220,9 @@ fn warnings(work: &Work<'_>) -> Vec<String> {
              `hedgerow recover confirm --all` lets them in again."
                 .to_owned(),
         );
+        if work.feature_level < LEVEL_SAFE_DEFAULTS {
+            warnings.push(ROLLBACK_WARNING.to_owned());
+        }
     }
     if work.disks.unknown > 0 {
         warnings.push(format!(

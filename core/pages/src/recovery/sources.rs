@@ -6,8 +6,8 @@ use std::collections::btree_map::Entry;
 use hedgerow_env::{ClusterId, GroupId, ReplicaNumber, WallTime};
 use hedgerow_net::GroupName;
 use hedgerow_protocol::{
-    DumpPage, GroupSource, LogPosition, MetadataRows, NodeRecord, ROOT_GROUP, RecoveredGroup,
-    RecoveryAnswer, RecoveryCall, ShardRange, SurvivingReplica,
+    DumpPage, FEATURE_LEVEL, GroupSource, LogPosition, MetadataRows, NodeRecord, ROOT_GROUP,
+    RecoveredGroup, RecoveryAnswer, RecoveryCall, ShardRange, SurvivingReplica,
 };
 
 use super::survivors::{Survivors, call, unexpected};
@@ -16,7 +16,8 @@ use crate::repair::StateFiles;
 use crate::repair::draft::Draft;
 use crate::repair::dump::{next_key, page};
 use crate::root::recovery::{Outline, outline};
-use crate::shard::recovery::{Reach, is_copied, reach, reach_key};
+use crate::shard::ShardMachine;
+use crate::shard::recovery::{Reach, is_copied, level_key, reach, reach_key};
 use crate::state::{MemoryState, StateError, Update};
 
 /// Of a staged dump's files. No replica has it.
@@ -198,6 +199,34 @@ impl<'a> Sources<'a> {
             let text = "the surviving metadata is from before the cluster had formed";
             RecoveryError(text.into())
         })
+    }
+
+    /// The feature level of the new cluster: the highest that a surviving state or node has reached.
+    /// An upgrade raises the shards first, and the stores' data may be newer than every state.
+    pub(super) async fn feature_level(
+        &self,
+        former: &Outline,
+        survivors: &Survivors,
+    ) -> Result<u16, RecoveryError> {
+        let mut level = former.least_level;
+        if level >= FEATURE_LEVEL {
+            return Ok(level);
+        }
+        for group in self.newest.keys().copied() {
+            if group != ROOT_GROUP {
+                let page = self.rows(group, level_key()).await?;
+                let mut state = MemoryState::default();
+                put_all(&mut state, &page)?;
+                level = level.max(ShardMachine::feature_level(&state)?);
+            }
+        }
+        for one in &survivors.0 {
+            match call(&self.at.groups, &one.record, RecoveryCall::Level).await? {
+                RecoveryAnswer::Level(seen) => level = level.max(seen),
+                _ => return Err(unexpected(&one.record)),
+            }
+        }
+        Ok(level)
     }
 
     /// The reach of each shard's state, and a log index above every position in any state.

@@ -9,8 +9,8 @@ use hedgerow_env::{
     ClusterId, FamilyId, GroupId, NodeId, StoreId, TenantId, VirtualDiskId, WriterId,
 };
 use hedgerow_protocol::{
-    DiskRecord, DiskState, Encryption, FEATURE_LEVEL, GroupRecord, KeyQuery, LayerView, NodeRecord,
-    Policy, RemovedNode, RootCommand, SettingsRow, ShardTable, encode,
+    DiskRecord, DiskState, Encryption, GroupRecord, KeyQuery, LayerView, NodeRecord,
+    OLDEST_SERVING_LEVEL, Policy, RemovedNode, RootCommand, SettingsRow, ShardTable, encode,
 };
 
 use super::keys::{self, Counter};
@@ -35,6 +35,8 @@ pub(crate) struct Outline {
     pub(crate) removed: Vec<RemovedNode>,
     /// The highest replica number that any group was given.
     pub(crate) highest_replica: u64,
+    /// The root's feature level, raised to that of a migration: a recovery writes the rows of that level.
+    pub(crate) least_level: u16,
 }
 
 /// `None` if the cluster was never founded.
@@ -51,6 +53,7 @@ pub(crate) fn outline(view: &dyn View) -> Result<Option<Outline>, StateError> {
         nodes: tables::nodes(view)?,
         removed: status::read(view)?.removed,
         highest_replica,
+        least_level: tables::feature_level(view)?.max(OLDEST_SERVING_LEVEL),
     }))
 }
 
@@ -62,6 +65,8 @@ pub(crate) struct Founding {
     pub(crate) survivors: Vec<NodeRecord>,
     /// Whether every group has every committed entry.
     pub(crate) is_complete: bool,
+    /// At least that of every surviving state.
+    pub(crate) feature_level: u16,
 }
 
 /// A disk that the new cluster keeps, also if only for its clones.
@@ -87,7 +92,7 @@ pub(crate) struct Refounded {
     pub(crate) unknown: usize,
     /// Every writer of the former cluster is at or below it.
     pub(crate) highest_writer: WriterId,
-    /// The feature level of the former cluster. The new one has this build's.
+    /// The feature level of the former root.
     pub(crate) former_level: u16,
 }
 
@@ -113,7 +118,7 @@ pub(crate) fn refound(
     traces: &Traces,
 ) -> Result<Refounded, StateError> {
     let former_level = RootMachine::feature_level(state)?;
-    let feature_level = FEATURE_LEVEL;
+    let feature_level = founding.feature_level;
     RootMachine::apply_commands(state, index, &[RootCommand::Finalise { feature_level }])?;
     edit(state, index, |state| {
         let cluster = Put::value().u128(founding.cluster.0).done();

@@ -24,8 +24,8 @@ use hedgerow_env::{
     VirtualDiskId, WriterId,
 };
 use hedgerow_protocol::{
-    ADDRESS_FLOOR_KEY, DiskRecord, FEATURE_LEVEL, GrainSet, LayerView, Retention, ShardCommand,
-    ShardRange, StoredFragment, WriterGap,
+    ADDRESS_FLOOR_KEY, DiskRecord, GrainSet, LayerView, Retention, ShardCommand, ShardRange,
+    StoredFragment, WriterGap,
 };
 
 pub(crate) use self::holders::{Stores, settle};
@@ -170,6 +170,11 @@ pub(crate) fn reach(row: Option<&[u8]>) -> Result<(Reach, u64), StateError> {
     Ok((Reach::Range { serves, has }, row.base))
 }
 
+/// The key of the row that [`ShardMachine::feature_level`] reads.
+pub(crate) fn level_key() -> Vec<u8> {
+    keys::feature()
+}
+
 /// Whether a row is copied to the new shard of `range`. Feeds are not: every store starts anew.
 pub(crate) fn is_copied(range: ShardRange, key: &[u8], value: &[u8]) -> Result<bool, StateError> {
     Ok(match keys::home_of_kind(key) {
@@ -180,11 +185,12 @@ pub(crate) fn is_copied(range: ShardRange, key: &[u8], value: &[u8]) -> Result<b
     })
 }
 
-/// Makes a copy serve `range` at this build's feature level. Returns whether it has to be called again.
+/// Makes a copy serve `range` at `feature_level`. Returns whether it has to be called again.
 pub(crate) fn prepare(
     state: &mut dyn Update,
     index: u64,
     (range, epoch): (ShardRange, MapEpoch),
+    feature_level: u16,
 ) -> Result<bool, StateError> {
     let row = ShardRow {
         base: 0,
@@ -193,7 +199,6 @@ pub(crate) fn prepare(
         stage: Stage::Serves,
     };
     state.put(&keys::shard(), &row.encode())?;
-    let feature_level = FEATURE_LEVEL;
     ShardMachine::apply_commands(state, index, &[ShardCommand::Finalise { feature_level }])?;
     counters::is_due(state)
 }

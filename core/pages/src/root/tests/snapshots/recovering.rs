@@ -13,17 +13,21 @@ fn recover(root: &mut Root, traces: &Traces) -> Refounded {
         table: former.table,
         survivors: former.nodes,
         is_complete: false,
+        feature_level: former.least_level,
     };
     root.index += 1;
     refound(&mut root.state, root.index, &founding, traces).unwrap()
 }
 
 #[test]
-fn a_recovery_raises_the_level_and_reports_by_the_former_one() {
+fn a_recovery_keeps_the_level() {
     let (mut root, _) = cluster();
-    root.run(RootCommand::Finalise { feature_level: 24 });
-    assert_eq!(recover(&mut root, &Traces::default()).former_level, 24);
-    assert_eq!(recover(&mut root, &Traces::default()).former_level, 25);
+    for feature_level in [24, 25] {
+        root.run(RootCommand::Finalise { feature_level });
+        recover(&mut root, &Traces::default());
+        let again = recover(&mut root, &Traces::default());
+        assert_eq!(again.former_level, feature_level);
+    }
 }
 
 #[test]

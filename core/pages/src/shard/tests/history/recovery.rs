@@ -163,7 +163,7 @@ fn recover(shard: &mut Shard, disk: &DiskRules, stores: &Stores, held: &[Held]) 
     state
         .0
         .retain(|key, value| is_copied(range, key, value).unwrap());
-    while prepare(state, index + 1, (range, MapEpoch(1))).unwrap() {}
+    while prepare(state, index + 1, (range, MapEpoch(1)), FEATURE_LEVEL).unwrap() {}
     let (mut found, mut held) = (Found::default(), held.concat());
     held.retain(|(store, _)| stores.surviving.contains_key(&StoreId(*store)));
     for (store, header) in &held {
