@@ -63,9 +63,17 @@ fn led_by<'a>(pairs: &'a [Pair], node: &Node) -> Option<&'a Pair> {
     })
 }
 
+/// The nodes and pairs of a cluster whose feature level allows a roll.
+async fn nodes_to_roll(session: &Session) -> anyhow::Result<(Vec<Node>, Vec<Pair>)> {
+    let reading = session.client.feature_levels();
+    let levels = session.wait("reading feature levels", reading).await?;
+    levels.check_rolling()?;
+    crate::proxy::nodes_and_pairs(session).await
+}
+
 /// Runs `hedgerow cluster upgrade --plan`.
 pub(crate) async fn plan(session: &Session) -> anyhow::Result<()> {
-    let (nodes, pairs) = crate::proxy::nodes_and_pairs(session).await?;
+    let (nodes, pairs) = nodes_to_roll(session).await?;
     let order = roll_order(&nodes, &pairs);
     let failover = |node| led_by(&pairs, node).map(|pair| &pair.name);
     let checking = files::check(&session.env, &order);
@@ -108,7 +116,7 @@ fn file_changes(nodes: &[&Node], files: &[FileState]) -> Option<String> {
 
 /// Restarts the nodes for `hedgerow cluster upgrade --roll`.
 pub(crate) async fn roll(session: &Session, options: &RollOptions) -> anyhow::Result<()> {
-    let (nodes, pairs) = crate::proxy::nodes_and_pairs(session).await?;
+    let (nodes, pairs) = nodes_to_roll(session).await?;
     let mut order = roll_order(&nodes, &pairs);
     let mut done = options.skip.clone();
     let is_called = |node: &Node, name: &String| node.name == *name || node.id == *name;

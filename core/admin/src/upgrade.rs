@@ -113,6 +113,24 @@ impl FeatureLevels {
         })
     }
 
+    /// Checks that the nodes can be upgraded one at a time. Below level 24 the first node with this
+    /// build would migrate the cluster, which cannot be undone.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NeedsUpgrade`].
+    pub fn check_rolling(&self) -> Result<(), AdminError> {
+        if self.feature_level >= OLDEST_SERVING_LEVEL {
+            return Ok(());
+        }
+        let text = format!(
+            "the cluster is at feature level {}, and a rolling upgrade needs \
+             {OLDEST_SERVING_LEVEL}: first run `hedgerow cluster upgrade` with the command line \
+             of 1.0.0",
+            self.feature_level
+        );
+        Err(AdminError::new(ErrorCode::NeedsUpgrade, text))
+    }
+
     /// Checks that the newest level would refuse no connected host. Only the levels from
     /// [`AdminClient::check_upgrade`] know of hosts.
     ///

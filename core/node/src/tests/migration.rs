@@ -95,6 +95,20 @@ async fn a_cluster_migrates_to_level_24_by_itself_once_every_node_knows_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_cluster_at_level_24_or_above_is_rolled() {
+    let (_cluster, machines) = formed_at(23).await;
+    let levels = machines[0].admin().feature_levels().await.unwrap();
+    let refusal = levels.check_rolling().unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::NeedsUpgrade);
+    let advice = "first run `hedgerow cluster upgrade` with the command line of 1.0.0";
+    assert!(refusal.message.contains(advice), "{refusal}");
+
+    let (_cluster, machines) = formed_at(24).await;
+    let levels = machines[0].admin().feature_levels().await.unwrap();
+    levels.check_rolling().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_migration_waits_for_a_silent_node_and_names_it() {
     let (cluster, [n1, n2, n3]) = formed_at(16).await;
     let disk = cluster.kill(3, n3);
