@@ -54,6 +54,7 @@ mod recovery_levels;
 mod refusals;
 mod replicas;
 mod resizes;
+mod root_answers;
 mod secrets;
 mod settings;
 mod shares;

@@ -443,6 +443,7 @@ mod tests {
 
     use axum::{Json, Router};
     use clap::{Args as _, FromArgMatches as _};
+    use hyper::StatusCode;
 
     use super::*;
     use crate::api::Access;
@@ -453,9 +454,13 @@ mod tests {
             methods.lock().unwrap().push(method);
             std::future::ready(Json(disk.clone()))
         };
+        serve(Router::new().fallback(answer)).await
+    }
+
+    async fn serve(router: Router) -> Volumes {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let api = format!("--api=http://{}", listener.local_addr().unwrap());
-        tokio::spawn(axum::serve(listener, Router::new().fallback(answer)).into_future());
+        tokio::spawn(axum::serve(listener, router).into_future());
         let command = Access::augment_args(clap::Command::new("test"));
         // Any file of one word will do as the token.
         let matches = command.get_matches_from(["test", &api, "--token-file=/proc/self/oom_score"]);
@@ -501,6 +506,22 @@ mod tests {
             let created = volumes.created("db", "", &Options::default()).await;
             assert_eq!(*methods.lock().unwrap(), [Method::GET], "{kind}");
             assert_eq!(created.err().map(|error| error.kind), refusal, "{kind}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_token_that_may_not_list_pairs_finds_none() {
+        for (status, code, expected) in [
+            (StatusCode::FORBIDDEN, "forbidden", Ok(0)),
+            (StatusCode::CONFLICT, "refused", Err(Kind::Refused)),
+            (StatusCode::NOT_FOUND, "not_found", Err(Kind::NotFound)),
+        ] {
+            let problem = json!({ "code": code, "detail": "no" });
+            let answer = move || std::future::ready((status, Json(problem.clone())));
+            let volumes = serve(Router::new().fallback(answer)).await;
+            let found = volumes.virtual_addresses().await;
+            let found = found.map(|all| all.len()).map_err(|error| error.kind);
+            assert_eq!(found, expected, "{code}");
         }
     }
 

@@ -35,7 +35,7 @@ pub(super) struct Catalog {
 }
 
 /// Asks the root about buckets.
-pub(super) async fn ask_buckets(
+pub(crate) async fn ask_buckets(
     groups: &GroupClient,
     query: BucketQuery,
 ) -> Result<BucketPage, ObjectError> {

@@ -42,6 +42,8 @@ use hedgerow_protocol::{
 use hedgerow_proxy::{Gate, GatewayMeter};
 
 use self::catalog::Catalog;
+#[cfg(test)]
+pub(crate) use self::catalog::ask_buckets;
 use self::events::{Destinations, Webhooks};
 use self::holder::Holder;
 pub(crate) use self::holding::{IF_QUIET, QUIET_TIME};
