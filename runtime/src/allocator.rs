@@ -3,7 +3,6 @@
 //! Does not: limit anything. Each cache and queue keeps to its share of the `memory` setting.
 
 use std::cell::Cell;
-use std::ffi::{c_int, c_long};
 use std::time::Duration;
 
 use hedgerow_env::{Clock as _, Env, Instant};
@@ -19,22 +18,11 @@ const COLLECT_PAUSE: Duration = Duration::from_secs(1);
 
 /// With less memory than this, the program's code alone fills much of what the shares leave.
 const SMALL_MEMORY_BYTES: u64 = 256 << 20;
-/// `mi_option_purge_delay` of `mimalloc.h`.
-const PURGE_DELAY: c_int = 15;
-
-#[expect(
-    unsafe_code,
-    reason = "the mimalloc crate links these functions but does not export them"
-)]
-unsafe extern "C" {
-    safe fn mi_collect(force: bool);
-    safe fn mi_option_set(option: c_int, value: c_long);
-}
 
 /// With little memory, has what is freed returned to the system at once. That costs page faults.
 pub fn fit_into(memory_bytes: u64) {
     if memory_bytes < SMALL_MEMORY_BYTES {
-        mi_option_set(PURGE_DELAY, 0);
+        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
     }
 }
 
@@ -79,6 +67,6 @@ pub fn collect_if_due() {
     let now = BootClock.now();
     if now >= DUE.get() {
         DUE.set(now + COLLECT_PAUSE);
-        mi_collect(false);
+        mimalloc::collect(false);
     }
 }
