@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use hedgerow_env::{Clock as _, Env, Instant};
+use mimalloc::sys::{mi_option_allow_thp, mi_option_arena_purge_mult, mi_option_purge_delay};
 
 use crate::BootClock;
 
@@ -19,10 +20,13 @@ const COLLECT_PAUSE: Duration = Duration::from_secs(1);
 /// With less memory than this, the program's code alone fills much of what the shares leave.
 const SMALL_MEMORY_BYTES: u64 = 256 << 20;
 
-/// With little memory, has what is freed returned to the system at once. That costs page faults.
+/// Sets how soon freed memory returns to the system: after a second, or with little memory at once,
+/// which costs page faults.
 pub fn fit_into(memory_bytes: u64) {
+    // By default an arena keeps freed memory four times as long as the delay.
+    mimalloc::option_set(mi_option_arena_purge_mult, 1);
     if memory_bytes < SMALL_MEMORY_BYTES {
-        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, 0);
+        mimalloc::option_set(mi_option_purge_delay, 0);
     }
 }
 
@@ -54,6 +58,9 @@ fn unmap_code() {
 /// mimalloc asks for transparent huge pages, with which one live object keeps 2 MiB resident.
 #[expect(unsafe_code, reason = "the standard library has no prctl")]
 pub fn disable_huge_pages() {
+    // Otherwise mimalloc returns only whole free ranges of 2 MiB. It would make the call below
+    // itself, but only when it starts, which is before `main`.
+    mimalloc::option_set_enabled(mi_option_allow_thp, false);
     // SAFETY: plain integers. A refusal only costs memory.
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_u64, 0_u64, 0_u64, 0_u64) };
 }
