@@ -14,9 +14,10 @@ pub(crate) const DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
 /// Elements that mean something when they are empty, and never have text.
-const CONTAINERS: [&str; 10] = [
+const CONTAINERS: [&str; 12] = [
     "AccessControlList",
     "And",
+    "BlockedEncryptionTypes",
     "CreateBucketConfiguration",
     "Expiration",
     "Filter",
@@ -25,6 +26,7 @@ const CONTAINERS: [&str; 10] = [
     "Retention",
     "S3Key",
     "TagSet",
+    "Tags",
 ];
 /// Elements that hold an integer.
 const NUMBERS: [&str; 10] = [
@@ -134,26 +136,6 @@ where
         Some(name) => refuse!(MalformedXML, "the element {name} is not known"),
         None => Ok(value),
     }
-}
-
-/// Splits off an element that s3s does not know: the document without it, and its content.
-pub(crate) fn take(document: &[u8], name: &str) -> Result<(String, Option<String>)> {
-    let malformed = || error!(MalformedXML, "the XML is not well-formed UTF-8");
-    let text = std::str::from_utf8(document).ok().and_then(simplify);
-    let text = text.ok_or_else(malformed)?;
-    let mut starts = text.match_indices('<').map(|(at, _)| at);
-    let Some(start) = starts.find(|at| text[at + 1..].split('>').next().map(name_of) == Some(name))
-    else {
-        return Ok((text, None));
-    };
-    let (tag, rest) = text[start..].split_once('>').ok_or_else(malformed)?;
-    let (content, after) = match tag.ends_with('/') {
-        true => ("", rest),
-        false => rest
-            .split_once(&format!("</{name}>"))
-            .ok_or_else(malformed)?,
-    };
-    Ok(([&text[..start], after].concat(), Some(content.into())))
 }
 
 /// What is between each `<` and `>` of a simplified document, with the text after it.

@@ -242,13 +242,11 @@ async fn apply_body(call: &Call, body: &[u8], config: &mut BucketConfig) -> Resu
     if body.is_empty() {
         return Ok(None);
     }
-    let (rest, given) = xml::take(body, "Tags")?;
-    if let Some(given) = given.filter(|given| !given.trim().is_empty()) {
-        let tagging = format!("<Tagging><TagSet>{given}</TagSet></Tagging>");
-        let document = tags::bucket_document(xml::parse_whole(tagging.as_bytes())?)?;
-        config.documents.insert(tags::TAGS.into(), document);
+    let document: CreateBucketConfiguration = xml::parse_whole(body)?;
+    if let Some(given) = document.tags.filter(|given| !given.is_empty()) {
+        let stored = tags::bucket_document(given)?;
+        config.documents.insert(tags::TAGS.into(), stored);
     }
-    let document: CreateBucketConfiguration = xml::parse_whole(rest.as_bytes())?;
     if document.bucket.is_some() || document.location.is_some() {
         refuse!(NotImplemented, "directory buckets are not supported");
     }

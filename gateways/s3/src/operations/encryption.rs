@@ -181,19 +181,17 @@ pub(super) fn get(access: &Access<'_>) -> Result<Response> {
 }
 
 pub(super) async fn put(access: &Access<'_>, body: &[u8]) -> Result<Response> {
-    let (rest, blocked) = xml::take(body, "BlockedEncryptionTypes")?;
-    let blocked = match blocked
-        .map(|it| it.replace(char::is_whitespace, ""))
-        .as_deref()
-    {
-        None | Some("") => None,
-        Some(BLOCKED) => Some("SSE-C"),
-        Some("<EncryptionType>NONE</EncryptionType>") => Some("NONE"),
-        Some(_) => refuse!(MalformedXML, "the blocked EncryptionType is SSE-C or NONE"),
-    };
-    let document: ServerSideEncryptionConfiguration = xml::parse_whole(rest.as_bytes())?;
+    let document: ServerSideEncryptionConfiguration = xml::parse_whole(body)?;
     let [rule] = &document.rules[..] else {
         refuse!(MalformedXML, "there must be one rule");
+    };
+    let types = rule.blocked_encryption_types.as_ref();
+    let types = types.and_then(|types| types.encryption_type.as_deref());
+    let types = types.unwrap_or_default().iter();
+    let blocked = match Vec::from_iter(types.map(|kind| kind.as_str().trim()))[..] {
+        [] => None,
+        [kind @ ("SSE-C" | "NONE")] => Some(kind),
+        _ => refuse!(MalformedXML, "the blocked EncryptionType is SSE-C or NONE"),
     };
     let default = match &rule.apply_server_side_encryption_by_default {
         Some(it) => Some(managed(

@@ -218,21 +218,28 @@ impl Listed {
         let (Some(number), Some(etag)) = (number, part.e_tag) else {
             refuse!(MalformedXML, "a part needs a PartNumber and an ETag");
         };
+        // By name, so that an unsupported algorithm is refused as it is in a header.
         let given = [
-            (Algorithm::Crc32, part.checksum_crc32),
-            (Algorithm::Crc32c, part.checksum_crc32c),
-            (Algorithm::Crc64Nvme, part.checksum_crc64nvme),
-            (Algorithm::Sha1, part.checksum_sha1),
-            (Algorithm::Sha256, part.checksum_sha256),
+            ("CRC32", part.checksum_crc32),
+            ("CRC32C", part.checksum_crc32c),
+            ("CRC64NVME", part.checksum_crc64nvme),
+            ("MD5", part.checksum_md5),
+            ("SHA1", part.checksum_sha1),
+            ("SHA256", part.checksum_sha256),
+            ("SHA512", part.checksum_sha512),
+            ("XXHASH3", part.checksum_xxhash3),
+            ("XXHASH64", part.checksum_xxhash64),
+            ("XXHASH128", part.checksum_xxhash128),
         ];
-        let checksum = |(algorithm, value): (_, Option<String>)| {
+        let checksum = |(name, value): (_, Option<String>)| {
             let value = value.filter(|value| !value.is_empty())?;
-            Some(Checksum { algorithm, value })
+            Some(Algorithm::named(name).map(|algorithm| Checksum { algorithm, value }))
         };
+        let checksums = given.into_iter().filter_map(checksum);
         Ok(Self {
             number,
             etag: etag.value().to_ascii_lowercase(),
-            checksums: given.into_iter().filter_map(checksum).collect(),
+            checksums: checksums.collect::<Result<_>>()?,
         })
     }
 }

@@ -72,13 +72,13 @@ pub(super) fn of_bucket(access: &Access<'_>) -> Result<Response> {
 }
 
 pub(super) async fn put_on_bucket(access: &Access<'_>, document: Tagging) -> Result<Response> {
-    super::store(access, TAGS, bucket_document(document)?).await?;
+    super::store(access, TAGS, bucket_document(document.tag_set)?).await?;
     Ok(response::no_content())
 }
 
 /// The value of [`TAGS`].
-pub(super) fn bucket_document(given: Tagging) -> Result<String> {
-    Ok(to_xml(&checked(given.tag_set, BUCKET_TAGS_MAX)?).finish())
+pub(super) fn bucket_document(given: Vec<Tag>) -> Result<String> {
+    Ok(to_xml(&checked(given, BUCKET_TAGS_MAX)?).finish())
 }
 
 pub(super) async fn of_object(access: &Access<'_>) -> Result<Response> {

@@ -268,6 +268,10 @@ async fn a_completion_verifies_the_checksum_of_all_parts() {
         };
         let wrong_part = parts.replace("</ETag>", "</ETag><ChecksumCRC32>AAAAAA==</ChecksumCRC32>");
         complete(&wrong_part, value).gets("400 InvalidPart").await;
+        for unsupported in ["MD5", "SHA512", "XXHASH3", "XXHASH64", "XXHASH128"] {
+            let parts = wrong_part.replace("CRC32", unsupported);
+            complete(&parts, value).gets("501 NotImplemented").await;
+        }
         complete(&parts.repeat(2), value)
             .gets("400 InvalidPartOrder")
             .await;

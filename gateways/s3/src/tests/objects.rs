@@ -319,3 +319,24 @@ async fn server_side_encryption_is_reported_as_the_bucket_has_it() {
         check(own).await;
     }
 }
+
+#[tokio::test]
+async fn a_blocked_encryption_type_reads_back_and_a_malformed_one_changes_nothing() {
+    let s3 = Fixture::new();
+    let kind = |name| format!("<EncryptionType>{name}</EncryptionType>");
+    for (types, outcome, stored) in [
+        (kind("NONE"), "200", "NONE"),
+        (kind("SSE-C"), "200", "SSE-C"),
+        (kind("SSE-S3"), "400 MalformedXML", "SSE-C"),
+        (kind("NONE") + &kind("SSE-C"), "400 MalformedXML", "SSE-C"),
+        ("NONE".into(), "400 MalformedXML", "SSE-C"),
+    ] {
+        let rule = format!("<Rule><BlockedEncryptionTypes>{types}</BlockedEncryptionTypes></Rule>");
+        let root = "ServerSideEncryptionConfiguration";
+        let put = s3.by("OWNER", "PUT /box?encryption");
+        let put = put.body(&format!("<{root}>{rule}</{root}>"));
+        put.gets(outcome).await;
+        let shown = s3.by("OWNER", "GET /box?encryption").gets("200").await;
+        assert_eq!(shown.element("EncryptionType"), Some(stored));
+    }
+}
