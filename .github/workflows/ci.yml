@@ -15,7 +15,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The process tests create network namespaces and loop devices, and mount file systems.
       options: --privileged --init --volume /dev:/dev
     steps:

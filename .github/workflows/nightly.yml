@@ -17,7 +17,7 @@ jobs:
       - uses: actions/checkout@v5
 
       - name: Install Rust
-        run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+        run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
 
       - name: Build the simulator
         run: cargo build --locked --profile sweep -p hedgerow-sim && mkdir results

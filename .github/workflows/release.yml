@@ -39,7 +39,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 240
     # On a newer system the programs would need symbols that glibc 2.34 lacks.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
 
@@ -119,7 +119,7 @@ jobs:
 
       - name: Build the signing tool
         run: |
-          rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+          rustup toolchain install 1.100 --profile minimal && rustup default 1.100
           sudo apt-get update
           sudo apt-get install -y apt-utils buildah
           cargo build --locked --profile ci -p xtask

@@ -10,8 +10,8 @@ use super::packages::{find, installing, logged, path_with};
 use crate::repository;
 use crate::run::expected;
 
-/// What playwright-core and eslint need. Debian 12 has an older one.
-const NODE_MAJOR_MIN: u32 = 20;
+/// The `engines` of `tests/ui/package.json`. Debian has an older release.
+const NODE_MAJOR_MIN: u32 = 26;
 
 /// A program that some tests need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Tool {
         match self {
             Self::SeaweedFs => ("weed", "seaweedfs=4.18"),
             Self::Grpcurl => ("grpcurl", "grpcurl=1.9.3"),
-            Self::Node => ("node", "nodejs=20"),
+            Self::Node => ("node", "nodejs=26"),
             Self::Actionlint => ("actionlint", "actionlint=1.7.12"),
         }
     }

@@ -57,8 +57,6 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("curl", "curl"),
     ("openssl", "openssl"),
     ("chromium", "chromium"),
-    ("node", "nodejs"),
-    ("npm", "npm"),
     // Clients of S3, and what compares the trees that they copy.
     ("rclone", "rclone"),
     ("restic", "restic"),
