@@ -10,6 +10,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use hedgerow_disk::PAGE_BYTES;
 use hedgerow_disk::verified::VerifiedFile;
+use redb::{BackendError, StorageBackend};
 
 const PAGE: u64 = PAGE_BYTES as u64;
 
@@ -64,12 +65,12 @@ impl Pages {
     }
 }
 
-impl redb::StorageBackend for Overlay {
-    fn len(&self) -> io::Result<u64> {
+impl StorageBackend for Overlay {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.pages().length)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let (pages, mut done) = (self.pages(), 0);
         for (page, range) in pages.touched(offset, out.len())? {
             let length = range.len();
@@ -79,7 +80,7 @@ impl redb::StorageBackend for Overlay {
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let (mut pages, first_gone) = (self.pages(), length.div_ceil(PAGE));
         pages.written.split_off(&first_gone);
         pages.file_pages = pages.file_pages.min(first_gone);
@@ -87,11 +88,11 @@ impl redb::StorageBackend for Overlay {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let (mut pages, mut done) = (self.pages(), 0);
         for (page, range) in pages.touched(offset, data.len())? {
             let length = range.len();

@@ -1,14 +1,13 @@
 //! Imports of databases that a small writer makes. `xtask e2e old-store` imports those of real releases.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 
 use hedgerow_disk::sorted::SortedFile;
 use hedgerow_disk::testing::{VerifiedWriter, World};
 use hedgerow_env::{ByteCount, OpenMode};
 use redb::backends::InMemoryBackend;
-use redb::{Database, StorageBackend, TableDefinition};
+use redb::{BackendError, Database, StorageBackend, TableDefinition};
 
 use super::tree::{APPLIED, META, REDO, STATE};
 use super::{Import, ImportError};
@@ -27,19 +26,19 @@ const RUNS: &str = "pages/g1-r1.state.runs";
 struct Shared(Arc<InMemoryBackend>);
 
 impl StorageBackend for Shared {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.len()
     }
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.read(offset, out)
     }
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.0.set_len(length)
     }
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.0.write(offset, data)
     }
 }

@@ -9,8 +9,8 @@ use hedgerow_disk::sorted::Change;
 use hedgerow_disk::verified::VerifiedFile;
 use hedgerow_env::mutants::{Mutant, active};
 use redb::{
-    AccessGuard, Database, ReadOnlyTable, ReadableDatabase, ReadableTableMetadata, StorageError,
-    TableDefinition, TableError,
+    AccessGuard, Database, ReadOnlyTable, ReadableDatabase, ReadableTable, ReadableTableMetadata,
+    StorageError, TableDefinition, TableError,
 };
 
 use super::Failure;
@@ -19,8 +19,8 @@ use crate::store::changes::take_row;
 
 type Definition = TableDefinition<'static, &'static [u8], &'static [u8]>;
 type Table = ReadOnlyTable<&'static [u8], &'static [u8]>;
-type Field = AccessGuard<'static, &'static [u8]>;
-type Row = Result<(Field, Field), StorageError>;
+type Field<'a> = AccessGuard<'a, &'static [u8]>;
+type Row<'a> = Result<(Field<'a>, Field<'a>), StorageError>;
 
 pub(super) const STATE: Definition = Definition::new("state");
 pub(super) const REDO: Definition = Definition::new("redo");
@@ -40,8 +40,8 @@ pub(super) struct OldState {
     _database: Database,
 }
 
-fn rows_of(table: Option<&Table>) -> Result<impl Iterator<Item = Row>, Failure> {
-    let rows = table.map(|table| table.range::<&[u8]>(..)).transpose();
+fn rows_of(table: Option<&Table>) -> Result<impl Iterator<Item = Row<'_>>, Failure> {
+    let rows = table.map(ReadableTable::iter).transpose();
     Ok(rows.map_err(Failure::of_source)?.into_iter().flatten())
 }
 
@@ -92,7 +92,7 @@ impl OldState {
         // Visits the rows up to `change`, which replaces the row of its key. `None` visits all that are left.
         let mut visit_through = |change: Option<Change<'_>>| -> Result<(), Failure> {
             let changed = change.map(|(key, _)| key);
-            let is_due = |row: &Row| match (row, changed) {
+            let is_due = |row: &Row<'_>| match (row, changed) {
                 (Ok((key, _)), Some(changed)) => key.value() <= changed,
                 _ => true,
             };

@@ -89,7 +89,7 @@ impl Failover {
 }
 
 impl Replica {
-    fn vote(&self) -> Vote {
+    pub(super) fn vote(&self) -> Vote {
         self.raft.server_metrics().borrow_watched().vote
     }
 

@@ -22,20 +22,20 @@ use openraft::network::{
     RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
 };
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 
 use crate::log::archive::Archive;
 use crate::log::machine::{SnapshotData, TypedSnapshot};
 use crate::log::spool::Spool;
-use crate::raft_types::{LogId, RaftMessage, RaftReply, RaftRequest, Types, Vote};
+use crate::raft_types::{Appended, LogId, RaftMessage, RaftReply, RaftRequest, Types, Vote};
 
 /// Where a member's node listens now; `None` means where its membership entry says.
 pub type Addresses = Arc<dyn Fn(&GroupMember) -> Option<String> + Send + Sync>;
 
 /// The answers to a stream of entries.
-type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
+type Answers<'s> = BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>;
 
 /// Makes the clients of one replica.
 #[derive(Clone)]
@@ -184,13 +184,14 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         // Entries take the data lane, so that they never delay anybody's heartbeats.
         let options = if request.entries.is_empty() {
             CallOptions::urgent(option.soft_ttl())
         } else {
             CallOptions::within(self.network.append_timeout)
         };
+        let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id);
         let request = RaftRequest::Append(request);
         match self
@@ -198,10 +199,11 @@ impl RaftNetworkV2<Types> for Client {
             .await?
         {
             RaftReply::Append(response) => {
-                let took_all = matches!(response, AppendEntriesResponse::Success);
+                let took_all = response == Appended::Success;
                 let mut confirmed = self.confirmed.lock().expect("no panic under this lock");
                 *confirmed = last.filter(|_| took_all);
-                Ok(response)
+                let result = response.into_result(previous, last.or(previous));
+                result.ok_or_else(|| unexpected(&RaftReply::Append(response)))
             }
             reply => Err(unexpected(&reply)),
         }
@@ -229,7 +231,7 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         match self
-            .urgent(RPCTypes::Vote, RaftRequest::Vote(request), &option)
+            .urgent(RPCTypes::Vote, RaftRequest::Vote(request.into()), &option)
             .await?
         {
             RaftReply::Vote(response) => Ok(response),
@@ -243,7 +245,11 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         match self
-            .urgent(RPCTypes::Vote, RaftRequest::PreVote(request), &option)
+            .urgent(
+                RPCTypes::PreVote,
+                RaftRequest::PreVote(request.into()),
+                &option,
+            )
             .await?
         {
             RaftReply::Vote(response) => Ok(response),

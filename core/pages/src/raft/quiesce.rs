@@ -1,5 +1,5 @@
-//! Groups in which nothing happens go quiet: no ticks, so neither heartbeats nor looks at the
-//! clock. A node has many groups, and most are idle at any time.
+//! Groups in which nothing happens go quiet: no ticks, so neither heartbeats nor
+//! elections. A node has many groups, and most are idle at any time.
 //!
 //! A leader whose log stands still, and which all members have applied, offers them to be quiet, and
 //! stops its own ticks when all of them have agreed. From then on the nodes speak for the groups:
@@ -118,6 +118,7 @@ impl State {
     fn rest(&mut self, raft: &TypedRaft, mode: Mode) {
         if self.mode == Mode::Ticks {
             raft.runtime_config().tick(false);
+            raft.runtime_config().elect(false);
         }
         self.mode = mode;
     }
@@ -217,6 +218,9 @@ impl Replica {
     }
 
     /// One round more without a word of the leader's node.
+    ///
+    /// A replica that was woken may campaign only from here on. Its election time-out passed while it was
+    /// quiet, so it would otherwise campaign at once, against the leader or candidate that woke it.
     fn count_missed(&self) {
         let mut state = self.quiet.state();
         if let Mode::Follows { missed } = &mut state.mode {
@@ -224,6 +228,10 @@ impl Replica {
             if *missed >= MISSED_MAX && !active(Mutant::QuietFollowerSleepsOn) {
                 state.tick(&self.raft);
             }
+        }
+        let switches = self.raft.runtime_config();
+        if state.mode == Mode::Ticks && !switches.is_elect_enabled() {
+            switches.elect(true);
         }
     }
 }

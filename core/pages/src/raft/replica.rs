@@ -26,7 +26,7 @@ use crate::log::machine::{StateHandle, TypedRaft};
 use crate::log::spool::Spool;
 use crate::log::steps::Promotion;
 use crate::log::storage::Log;
-use crate::raft_types::{Batch, LogId, Types, Vote};
+use crate::raft_types::{Batch, LogId, Types, Vote, term_of};
 use crate::replica::{Follower, GroupReplica, Leadership, ProposeError, Proposed, ReadJob};
 
 /// A running replica.
@@ -121,13 +121,28 @@ impl Replica {
         }
     }
 
+    /// Wakes the replica. A new leader waits for the first entry of its term to commit, because openraft
+    /// refuses a membership change before that.
+    async fn prepare_membership_change(&self) -> Result<(), ProposeError> {
+        self.quiet.stir(&self.raft);
+        let has_committed = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.local_committed.as_ref().map(term_of) == Some(metrics.current_term)
+        };
+        if !has_committed {
+            self.read_index().await?;
+        }
+        Ok(())
+    }
+
     async fn set_voters(
         &self,
         add: Vec<GroupMember>,
         voters: BTreeSet<MemberId>,
     ) -> Result<(), ProposeError> {
         let _phase = self.env.phase(Phase::Membership);
-        self.quiet.stir(&self.raft);
+        self.prepare_membership_change().await?;
         for member in add {
             // Returns at the learner's first acknowledgement, or after half a second.
             let added = self.raft.add_learner(member.member, member, true).await;
@@ -144,7 +159,7 @@ impl Replica {
         let metrics = self.raft.server_metrics();
         let stored = metrics.borrow_watched().membership_config.clone();
         let index = stored.log_id().as_ref().map_or(0, |id| id.index);
-        let learners = stored.membership().learner_ids();
+        let learners = stored.membership().non_write_voter_ids();
         for learner in learners.filter(|learner| voters.contains(learner)) {
             Promotion::leave(&self.env, self.group, learner, index);
         }
@@ -317,7 +332,7 @@ impl GroupReplica for ReplicaHandle {
         let replica = Arc::clone(&self.0);
         self.inside(async move {
             let _phase = replica.env.phase(Phase::Membership);
-            replica.quiet.stir(&replica.raft);
+            replica.prepare_membership_change().await?;
             let change = ChangeMembers::RemoveNodes([learner].into());
             let changed = replica.raft.change_membership(change, false).await;
             changed.map(drop).map_err(write_error)

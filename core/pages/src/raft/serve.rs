@@ -68,13 +68,17 @@ async fn answer(replica: &Replica, request: RaftRequest) -> Result<RaftReply, Re
     replica.quiet.stir(raft);
     Ok(match request {
         RaftRequest::Append(request) => {
-            if request.vote >= raft.server_metrics().borrow_watched().vote {
+            if request.vote >= replica.vote() {
                 replica.failover.heard(replica.env.now());
             }
-            RaftReply::Append(raft.append_entries(request).await.map_err(stopped)?)
+            RaftReply::Append(raft.append_entries(request).await.map_err(stopped)?.into())
         }
-        RaftRequest::Vote(request) => voted(replica, raft.vote(request).await.map_err(stopped)?),
-        RaftRequest::PreVote(request) => {
+        RaftRequest::Vote(candidacy) => {
+            let request = candidacy.into_request(replica.vote());
+            voted(replica, raft.vote(request).await.map_err(stopped)?)
+        }
+        RaftRequest::PreVote(candidacy) => {
+            let request = candidacy.into_request(replica.vote());
             voted(replica, raft.pre_vote(request).await.map_err(stopped)?)
         }
         RaftRequest::TransferLeader(request) => {

@@ -9,7 +9,7 @@ use openraft::{Config, SnapshotPolicy};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftTiming {
     /// A leader says that it lives this often. A node has many groups, most of them idle, and each
-    /// costs these messages, and a look at its clock twice as often.
+    /// costs these messages.
     pub heartbeat: Duration,
     /// A follower that hears nothing for a random time between these two stands for election.
     pub election_min: Duration,
@@ -85,7 +85,7 @@ impl RaftTiming {
             // A follower whose disk lost the very last that it confirmed, of which nothing tells any more, is sent
             // it again; it would be refused what follows for as long as this leader leads.
             allow_log_reversion: Some(!active(Mutant::ReversionRefused)),
-            backoff: "50ms 100ms 200ms ...1s".to_owned(),
+            backoff: Some("50ms 100ms 200ms ...1s".to_owned()),
             ..Config::default()
         };
         config.validate().map_err(|error| error.to_string())

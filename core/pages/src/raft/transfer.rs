@@ -14,13 +14,15 @@ use hedgerow_net::CallOptions;
 use hedgerow_protocol::{decode, encode};
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::network::RPCTypes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
 
 use super::network::{Client, unexpected};
 use crate::log::archive::is_large;
 use crate::log::machine::{SnapshotData, TypedSnapshot, bytes_of};
 use crate::log::spool::Piece;
-use crate::raft_types::{LogId, RaftReply, RaftRequest, SnapshotMeta, SpooledPairs, Types, Vote};
+use crate::raft_types::{
+    Appended, LogId, RaftReply, RaftRequest, SnapshotMeta, SpooledPairs, Types, Vote,
+};
 use crate::state::Pair;
 use crate::store::chunks::pairs_after;
 use crate::store::state_store::StateView;
@@ -130,8 +132,8 @@ impl Client {
                 leader_commit: Some(last.min(to)),
             });
             match self.chunk_call(request, CHUNK_TIMEOUT).await? {
-                RaftReply::Append(AppendEntriesResponse::Success) => from = last,
-                RaftReply::Append(AppendEntriesResponse::HigherVote(higher)) => {
+                RaftReply::Append(Appended::Success) => from = last,
+                RaftReply::Append(Appended::HigherVote(higher)) => {
                     return Ok(Some(SnapshotResponse::new(higher)));
                 }
                 RaftReply::Append(_) => return Ok(None),

@@ -40,6 +40,10 @@ impl openraft_rt::Mpsc for Mpsc {
     type Receiver<T: OptionalSend> = MpscReceiver<T>;
     type WeakSender<T: OptionalSend> = MpscWeakSender<T>;
 
+    fn buffer_size_range() -> std::ops::RangeInclusive<usize> {
+        1..=tokio::sync::Semaphore::MAX_PERMITS
+    }
+
     fn channel<T: OptionalSend>(buffer: usize) -> (MpscSender<T>, MpscReceiver<T>) {
         let (sender, receiver) = mpsc::channel(buffer);
         (MpscSender(sender), MpscReceiver(receiver))

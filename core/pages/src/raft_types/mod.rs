@@ -7,6 +7,7 @@
 mod channels;
 pub(crate) mod runtime;
 mod watch;
+mod wire;
 
 use std::fmt;
 
@@ -17,6 +18,7 @@ use openraft::RaftTypeConfig;
 use serde::{Deserialize, Serialize};
 
 use self::runtime::EnvRuntime;
+pub(crate) use self::wire::{Appended, Candidacy};
 
 /// The type configuration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +46,9 @@ impl RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, MemberId>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Batch, MemberId, GroupMember>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<MemberId, GroupMember>;
+    type Payload = openraft::EntryPayload<Batch, Membership>;
     type Entry = openraft::impls::Entry<
         <Self::LeaderId as openraft::vote::RaftLeaderId>::Committed,
         Self::Payload,
@@ -130,9 +134,9 @@ pub(crate) enum RaftRequest {
     /// Entries, or a heartbeat.
     Append(openraft::raft::AppendEntriesRequest<Types>),
     /// A request for a vote.
-    Vote(openraft::raft::VoteRequest<Types>),
+    Vote(Candidacy),
     /// Whether a vote would be given.
-    PreVote(openraft::raft::VoteRequest<Types>),
+    PreVote(Candidacy),
     /// The leader hands over.
     TransferLeader(openraft::raft::TransferLeaderRequest<Types>),
     /// A snapshot follows.
@@ -165,7 +169,7 @@ pub(crate) enum RaftRequest {
 #[serde(bound = "")]
 pub(crate) enum RaftReply {
     /// To `Append`.
-    Append(openraft::raft::AppendEntriesResponse<Types>),
+    Append(Appended),
     /// To `Vote` and `PreVote`.
     Vote(openraft::raft::VoteResponse<Types>),
     /// To `TransferLeader`.

@@ -80,6 +80,15 @@ impl openraft_rt::Instant for Instant {
     fn now() -> Self {
         Self(env().now() + CLOCK_OFFSET)
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        // The node's clock saturates.
+        Some(*self + duration).filter(|later| *later - *self == duration)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        Some(*self - duration).filter(|earlier| *self - *earlier == duration)
+    }
 }
 
 /// The task ended without a result: it was aborted or its node stopped.
@@ -182,7 +191,7 @@ impl openraft_rt::AsyncRuntime for EnvRuntime {
     }
 
     fn sleep_until(deadline: Instant) -> Self::Sleep {
-        // openraft's look at its clock: five to a heartbeat, where two do. A node's replicas look together.
+        // Heartbeat and election deadlines are rounded up, so that a node's replicas wake together.
         let (env, deadline) = (env(), deadline.0 - CLOCK_OFFSET);
         match deadline.since(env.now()) < NEAR {
             true => env.sleep_until(deadline),

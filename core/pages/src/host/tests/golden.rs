@@ -8,14 +8,16 @@ use bytes::Bytes;
 use hedgerow_env::{GroupId, NodeId, ReplicaNumber, StoreId};
 use hedgerow_protocol::{Envelope, GroupMember, MemberId, decode, encode};
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesResponse, VoteRequest};
+use openraft::raft::{
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 use openraft::vote::RaftLeaderId as _;
 
 use crate::raft::registry::ReplicaRecord;
 use crate::raft_types::{
-    Batch, Entry, FetchStep, LeaderId, LogId, Membership, RaftMessage, RaftReply, RaftRequest,
-    StateFetch, StateFetched, StoredApplied, StoredEntry, StoredMembership, StoredPurge,
-    StoredTruncation, StoredVote, Vote,
+    Appended, Batch, Entry, FetchStep, LeaderId, LogId, Membership, RaftMessage, RaftReply,
+    RaftRequest, SnapshotMeta, StateFetch, StateFetched, StoredApplied, StoredEntry,
+    StoredMembership, StoredPurge, StoredTruncation, StoredVote, Vote,
 };
 
 fn member(store: u64) -> MemberId {
@@ -45,7 +47,7 @@ fn membership() -> Membership {
     Membership::new(vec![voters], nodes).expect("every voter is a node")
 }
 
-fn entry(index: u64, payload: EntryPayload<Batch, MemberId, GroupMember>) -> StoredEntry {
+fn entry(index: u64, payload: EntryPayload<Batch, Membership>) -> StoredEntry {
     StoredEntry(Entry {
         log_id: log_id(index),
         payload,
@@ -94,19 +96,63 @@ fn what_is_stored_has_the_bytes_that_it_always_had() {
 }
 
 #[test]
-fn what_is_said_has_the_bytes_that_it_always_had() {
-    let request = VoteRequest::new(Vote::new(6, member(3)), Some(log_id(14)));
-    let message = RaftMessage {
-        group: GroupId(1),
-        from: member(3),
-        to: member(4),
-        request: RaftRequest::Vote(request),
+fn requests_have_the_bytes_that_they_always_had() {
+    let sent = |request: RaftRequest, golden: &str| {
+        let message = RaftMessage {
+            group: GroupId(1),
+            from: member(3),
+            to: member(4),
+            request,
+        };
+        check(&message, &format!("4c0001000103020402{golden}"));
     };
-    check(&message, "4c000100010302040201060103020001050e00");
-    check(
-        &RaftReply::Append(AppendEntriesResponse::Success),
-        "4d0001000000",
+    let (vote, last_log_id) = (Vote::new_committed(5, member(3)), Some(log_id(14)));
+    let mut request = VoteRequest::new(Vote::new(6, member(3)), last_log_id);
+    sent(
+        RaftRequest::Vote(request.clone().into()),
+        "01060103020001050e00",
     );
+    sent(
+        RaftRequest::PreVote(request.clone().into()),
+        "02060103020001050e00",
+    );
+    request.leadership_transfer_from = Some(vote);
+    sent(RaftRequest::Vote(request.into()), "01060103020001050e01");
+    let append = AppendEntriesRequest {
+        vote,
+        prev_log_id: last_log_id,
+        entries: vec![entry(15, EntryPayload::Blank).0],
+        leader_commit: None,
+    };
+    sent(RaftRequest::Append(append), "00050103020101050e01050f0000");
+    let transfer = TransferLeaderRequest::new(vote, member(4), last_log_id);
+    sent(
+        RaftRequest::TransferLeader(transfer),
+        "030501030201040201050e",
+    );
+    let meta = Box::new(SnapshotMeta {
+        last_log_id,
+        last_membership: StoredMembership::default(),
+    });
+    let length = 9;
+    sent(
+        RaftRequest::SnapshotEnd { vote, meta, length },
+        "06050103020101050e0000000009",
+    );
+}
+
+#[test]
+fn what_is_said_has_the_bytes_that_it_always_had() {
+    let vote = Vote::new(6, member(3));
+    let appended = |reply: Appended, golden: &str| check(&RaftReply::Append(reply), golden);
+    appended(Appended::Success, "4d0001000000");
+    appended(Appended::Conflict, "4d0001000002");
+    appended(Appended::HigherVote(vote), "4d00010000030601030200");
+    let granted = VoteResponse::new(vote, Some(log_id(14)), true);
+    check(&RaftReply::Vote(granted), "4d0001000106010302000101050e");
+    check(&RaftReply::Transferred(Ok(())), "4d0001000200");
+    let ended = RaftReply::SnapshotEnded(SnapshotResponse::new(vote));
+    check(&ended, "4d000100060601030200");
     check(&RaftReply::SnapshotBusy, "4d00010005");
     let fetch = StateFetch {
         group: GroupId(1),

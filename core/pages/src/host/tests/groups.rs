@@ -455,7 +455,7 @@ async fn a_message_for_another_member_is_refused() {
         group: GROUP,
         from: from.member(1).member,
         to: to.member(2).member,
-        request: RaftRequest::PreVote(vote),
+        request: RaftRequest::PreVote(vote.into()),
     };
     let peer = Peer::new(to.member(1).address, to.member(1).node);
     let call = |message: &RaftMessage| {
