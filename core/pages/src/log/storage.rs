@@ -496,7 +496,8 @@ impl RaftLogReader<Types> for LogHandle {
             .await
     }
 
-    /// In steps of [`READ_BYTES_MAX`], so that a long catch-up does not fill the memory.
+    /// In steps of [`READ_BYTES_MAX`], which bound each read of the journal. openraft collects the whole range
+    /// before it applies any of it.
     async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + Send
     where
         R: RangeBounds<u64> + Clone + Debug + Send,

@@ -445,6 +445,30 @@ async fn a_network_that_loses_doubles_and_reorders_costs_time_but_no_write() {
     assert!(cluster.network.fates().lost > 10, "the faults struck");
 }
 
+/// openraft refuses the change until the leader has committed an entry of its own term.
+#[tokio::test(start_paused = true)]
+async fn a_leader_changes_the_voters_right_after_its_election() {
+    let cluster = Cluster::blank(3, 18).await;
+    let members = Vec::from_iter(cluster.nodes.iter().map(|node| node.member(1)));
+    let voters = vec![members[0].member, members[1].member];
+    for node in &cluster.nodes[1..] {
+        node.start_replica(1, None).await;
+    }
+    let node = &cluster.nodes[0];
+    node.start_replica(1, Some(members)).await;
+    let replica = node.replica();
+    let changing = async {
+        let mut known = replica.leadership();
+        while !known.is_leader {
+            replica.leadership_changed(known).await;
+            known = replica.leadership();
+        }
+        replica.change_voters(Vec::new(), voters).await
+    };
+    assert_eq!(tokio::time::timeout(PATIENCE, changing).await, Ok(Ok(())));
+    assert_eq!(replica.leadership().members.len(), 2);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_message_for_another_member_is_refused() {
     let cluster = Cluster::of_three(12).await;

@@ -1,9 +1,16 @@
 //! Groups that go quiet, and what has them tick again.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use hedgerow_env::{BoxFuture, Instant};
+use hedgerow_net::{Caller, Message, Refusal, Service, ServiceId};
+use hedgerow_protocol::SERVICE_RAFT;
+
 use super::world::{Cluster, GROUP, PATIENCE};
+use crate::raft::serve::RaftService;
 
 type Model = BTreeMap<String, String>;
 
@@ -58,6 +65,41 @@ async fn an_idle_group_goes_quiet_keeps_its_leader_and_takes_writes_at_once() {
         assert_eq!(term(&cluster, leader), before, "nobody stood for election");
     }
     cluster.converge(&model).await;
+}
+
+/// Counts the Raft messages that a node receives.
+struct Counting(RaftService, Arc<AtomicU64>);
+
+impl Service for Counting {
+    fn call(
+        &self,
+        caller: Caller,
+        request: Message,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        self.1.fetch_add(1, Ordering::SeqCst);
+        self.0.call(caller, request, deadline)
+    }
+}
+
+/// A refused pre-vote changes no term, so only the messages show an election timer that still runs.
+#[tokio::test(start_paused = true)]
+async fn a_quiet_group_sends_neither_heartbeats_nor_pre_votes() {
+    let cluster = Cluster::of_three(102).await;
+    write(&cluster, &mut Model::new(), "key").await;
+    until_all(&cluster, true).await;
+    // A heartbeat may still be in flight.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let received = Arc::new(AtomicU64::new(0));
+    for node in &cluster.nodes {
+        let service = RaftService(Arc::downgrade(&node.host().state));
+        let counting = Arc::new(Counting(service, Arc::clone(&received)));
+        node.rpc().serve(ServiceId(SERVICE_RAFT), counting);
+    }
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(received.load(Ordering::SeqCst), 0);
+    write(&cluster, &mut Model::new(), "key").await;
+    assert!(received.load(Ordering::SeqCst) > 0);
 }
 
 #[tokio::test(start_paused = true)]
