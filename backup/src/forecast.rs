@@ -69,7 +69,6 @@ impl Repository {
     ///
     /// # Errors
     /// The store fails, or a repository that was here is missing.
-    #[must_use]
     pub fn forecast<'a>(
         &'a self,
         cluster: &'a str,

@@ -179,7 +179,6 @@ impl Repository {
     ///
     /// # Errors
     /// The cluster has no key service, or it or the store fails.
-    #[must_use]
     pub fn back_up_metadata<'a>(
         &'a self,
         client: &'a AdminClient,
@@ -315,7 +314,6 @@ impl Repository {
     ///
     /// # Errors
     /// The store fails, or there is no repository.
-    #[must_use]
     pub fn list_metadata<'a>(
         &'a self,
         verifies: bool,
@@ -428,7 +426,6 @@ impl Repository {
     ///
     /// # Errors
     /// It is damaged, or of another cluster; the node lacks its master key; or the store fails.
-    #[must_use]
     pub fn stage_metadata<'a>(
         &'a self,
         client: &'a AdminClient,
@@ -481,7 +478,6 @@ impl Repository {
     ///
     /// # Errors
     /// The rule keeps nothing, or the store fails.
-    #[must_use]
     pub fn expire_metadata<'a>(
         &'a self,
         newest: &'a MetadataBackup,
@@ -502,7 +498,6 @@ impl Repository {
     ///
     /// # Errors
     /// The rule names no cluster or keeps nothing, the newest backup is damaged, or the store fails.
-    #[must_use]
     pub fn expire_cluster_metadata<'a>(
         &'a self,
         rule: &'a ExpiryRule,

@@ -25,7 +25,6 @@ const PAUSE: Duration = Duration::from_secs(5);
 const RENEWAL_PERIOD: Duration = Duration::from_secs(10);
 
 /// Runs jobs and watches their backups for ever. `client` acts as the node of this process.
-#[must_use]
 pub fn run_scheduled(env: Env, client: AdminClient) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         env.sleep(PAUSE).await;

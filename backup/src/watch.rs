@@ -48,7 +48,6 @@ pub(crate) async fn watch(env: &Env, client: &AdminClient) {
 ///
 /// # Errors
 /// The cluster does not answer.
-#[must_use]
 pub fn check_schedules<'a>(
     env: &'a Env,
     client: &'a AdminClient,

@@ -17,7 +17,6 @@ pub struct AlignedFile(Arc<dyn File>);
 
 impl AlignedFile {
     /// Wraps the file that `opening` yields.
-    #[must_use]
     pub fn wrap(opening: Opening) -> Opening {
         Box::pin(async move { Ok(Arc::new(Self(opening.await?)) as Arc<dyn File>) })
     }

@@ -94,7 +94,6 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Stopped`].
-    #[must_use]
     pub fn scrub_structures(
         &self,
         from: StructureCursor,
@@ -112,7 +111,7 @@ pub(crate) async fn stretch(
 ) -> Result<StructureReport, StoreError> {
     let _phase = inner.env.phase(Phase::Scrub);
     let mut report = StructureReport::default();
-    let mut next = Some(from.0).filter(|_| !active(Mutant::ScrubSkipsStructures));
+    let mut next = (!active(Mutant::ScrubSkipsStructures)).then_some(from.0);
     while let Some(step) = next.filter(|_| report.bytes < budget_bytes.max(1)) {
         let rest = check_and_repair(inner, step, &mut report).await;
         if let Some(stopped) = inner.journal.is_stopped() {

@@ -28,7 +28,7 @@ impl Store for Cramped {
         let take = |room: usize| room.checked_sub(contents.len());
         match self
             .room
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, take)
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, take)
         {
             Ok(_) => self.store.put(key, contents),
             Err(_) => Box::pin(async { Err(BackupError::Store("no room".into())) }),

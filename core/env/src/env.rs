@@ -270,7 +270,6 @@ impl Env {
     }
 
     /// Completes once the other tasks that are ready have had a turn.
-    #[must_use]
     pub fn yield_now(&self) -> BoxFuture<'static, ()> {
         self.0.parts.tasks.yield_now()
     }

@@ -28,7 +28,9 @@ macro_rules! id {
 
 id!(
     /// A cluster, drawn at bootstrap.
-    ClusterId(u128), "c", "{:032x}"
+    ClusterId(u128),
+    "c",
+    "{:032x}"
 );
 
 /// A recovery keeps the upper 64 bits of the id, counts the next 16 up, and draws the rest.
@@ -56,59 +58,87 @@ impl ClusterId {
 }
 id!(
     /// A node: one process with its stores. Random, kept in the node's first superblock.
-    NodeId(u64), "n", "{:016x}"
+    NodeId(u64),
+    "n",
+    "{:016x}"
 );
 id!(
     /// A store: the random identity in a pool's superblock. A wiped pool is another store.
-    StoreId(u64), "s", "{:016x}"
+    StoreId(u64),
+    "s",
+    "{:016x}"
 );
 id!(
     /// A virtual disk, numbered by the root group, never reused.
-    VirtualDiskId(u64), "d", "{}"
+    VirtualDiskId(u64),
+    "d",
+    "{}"
 );
 id!(
     /// A disk with its snapshots and clones.
-    FamilyId(u64), "f", "{}"
+    FamilyId(u64),
+    "f",
+    "{}"
 );
 id!(
     /// One layer of a family: made by create, snapshot or clone; unique in the cluster.
-    LayerId(u64), "l", "{}"
+    LayerId(u64),
+    "l",
+    "{}"
 );
 id!(
     /// The position of a container in its disk (offset divided by the container size).
-    ContainerIndex(u32), "i", "{}"
+    ContainerIndex(u32),
+    "i",
+    "{}"
 );
 id!(
     /// A Raft group: 0 is the root, shards follow.
-    GroupId(u32), "g", "{}"
+    GroupId(u32),
+    "g",
+    "{}"
 );
 id!(
     /// The replica number that a Raft group handed out; a retired number never returns.
-    ReplicaNumber(u32), "r", "{}"
+    ReplicaNumber(u32),
+    "r",
+    "{}"
 );
 id!(
     /// A writer: granted at attach, unique per proxy incarnation and disk.
-    WriterId(u64), "w", "{}"
+    WriterId(u64),
+    "w",
+    "{}"
 );
 id!(
     /// The number of a write of one writer within one container, from 1 on.
-    Sequence(u64), "q", "{}"
+    Sequence(u64),
+    "q",
+    "{}"
 );
 id!(
     /// The generation of a virtual disk: the fence against stale writers.
-    Generation(u64), "G", "{}"
+    Generation(u64),
+    "G",
+    "{}"
 );
 id!(
     /// The epoch of a container's placement, from 1 on.
-    PlacementEpoch(u64), "e", "{}"
+    PlacementEpoch(u64),
+    "e",
+    "{}"
 );
 id!(
     /// The epoch of the shard table.
-    MapEpoch(u64), "m", "{}"
+    MapEpoch(u64),
+    "m",
+    "{}"
 );
 id!(
     /// A tenant; 0 is the operator's own.
-    TenantId(u32), "t", "{}"
+    TenantId(u32),
+    "t",
+    "{}"
 );
 
 /// A container of a virtual disk: the unit of replica placement.

@@ -87,7 +87,6 @@ impl Background {
 
     /// Completes when `bytes` of other background work, such as compaction, fit the operator's cap
     /// beside this node's rebuild, repair and scrub. It does not yield to clients.
-    #[must_use]
     pub fn reserve(&self, bytes: u64) -> BoxFuture<'static, ()> {
         let this = self.clone();
         Box::pin(async move { this.wait_for_cap(&this.0.local, bytes).await })

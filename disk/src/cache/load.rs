@@ -78,7 +78,7 @@ impl Writer {
         let mut lost = 0_u64;
         for offset in (0..segment.records * ENTRY_BYTES as u64).step_by(READ_BYTES) {
             let entries = self.call(index.read_at(offset, READ_BYTES)).await?;
-            for entry in entries.chunks_exact(ENTRY_BYTES) {
+            for entry in entries.as_chunks::<ENTRY_BYTES>().0 {
                 match parse_entry(segment.name.number, entry) {
                     Some((key, at)) if at.offset + u64::from(at.bytes) <= data_bytes => {
                         self.shared.stripe(key).index.insert(key, at);

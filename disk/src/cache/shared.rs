@@ -243,7 +243,7 @@ impl Shared {
         let (bytes, geometry) = (charge(value_bytes), &self.geometry);
         let add = |queued: u64| Some(queued + bytes).filter(|sum| *sum <= geometry.queue_bytes);
         let is_wanted = !self.is_down.load(SeqCst) && geometry.takes(value_bytes);
-        let reserved = is_wanted.then(|| self.queued_bytes.fetch_update(SeqCst, SeqCst, add));
+        let reserved = is_wanted.then(|| self.queued_bytes.try_update(SeqCst, SeqCst, add));
         let Some(Ok(before)) = reserved else {
             self.counters.dropped.increment();
             return false;

@@ -37,7 +37,7 @@ impl IdleBudget {
 
     fn try_add(&self, bytes: usize) -> bool {
         let add = |idle: u64| Some(idle + wide(bytes)).filter(|sum| *sum <= self.limit_bytes);
-        let added = (self.idle_bytes).fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let added = (self.idle_bytes).try_update(Ordering::Relaxed, Ordering::Relaxed, add);
         added.is_ok()
     }
 

@@ -111,7 +111,7 @@ pub(crate) fn ranges(
     geometry: Geometry,
 ) -> Result<Vec<Range<u64>>, Status> {
     let mut ranges = Vec::new();
-    for entry in list.chunks_exact(RANGE_BYTES).take(count) {
+    for entry in list.as_chunks::<RANGE_BYTES>().0.iter().take(count) {
         let blocks = u32::from_le_bytes(field(entry, 4));
         if blocks > 0 {
             let first = u64::from_le_bytes(field(entry, 8));

@@ -53,7 +53,6 @@ impl NvmeServer {
     }
 
     /// Stops accepting and ends all connections; resolves when they have ended, or after a second.
-    #[must_use]
     pub fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let env = &self.target.env;

@@ -279,7 +279,8 @@ fn vectors_of<T: Envelope>(file: &'static str) -> Vec<(&'static str, &'static st
     let head = format!("## kind {} version {} ", T::KIND, T::VERSION);
     let lines = file.lines().skip_while(|line| !line.starts_with(&head));
     let own: Vec<&str> = lines.skip(1).take_while(|line| !line.is_empty()).collect();
-    own.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect()
+    let (pairs, _) = own.as_chunks::<2>();
+    pairs.iter().map(|&pair| pair.into()).collect()
 }
 
 /// The kinds with placeholders, and how the vectors of the removed variants begin.

@@ -149,7 +149,7 @@ impl Volume {
             Random::from_seed(tag).fill(&mut bytes);
         }
         if self.is_varied && tag.is_multiple_of(2) {
-            for sector in bytes.chunks_exact_mut(SECTOR_BYTES) {
+            for sector in bytes.as_chunks_mut::<SECTOR_BYTES>().0 {
                 sector[SECTOR_BYTES / 2..].fill(0);
             }
         }

@@ -685,7 +685,7 @@ fn settle(
 /// Says which runs of (tag, block) a wrong block holds.
 fn describe_garbage(env: &Env, block: u64, bytes: &[u8]) {
     let mut runs: Vec<(u64, u64, usize)> = Vec::new();
-    for pair in bytes.chunks_exact(16) {
+    for pair in bytes.as_chunks::<16>().0 {
         let word = |at: usize| u64::from_le_bytes(pair[at..at + 8].try_into().expect("eight"));
         match runs.last_mut() {
             Some((tag, of, count)) if *tag == word(0) && *of == word(8) => *count += 1,

@@ -50,10 +50,10 @@ impl Contents {
         let mut bytes = header.repeat(size / HEADER_BYTES);
         if self == Self::Mixed && is_noise(tag, block, size) {
             let seed = identity_seed(tag, "noise", [block]);
-            let words = bytes[HEADER_BYTES..].chunks_exact_mut(HEADER_BYTES);
+            let (words, _) = bytes[HEADER_BYTES..].as_chunks_mut::<HEADER_BYTES>();
             for (number, word) in (0_u64..).zip(words) {
                 let noise = xxh3_128_with_seed(&number.to_le_bytes(), seed);
-                word.copy_from_slice(&noise.to_le_bytes());
+                *word = noise.to_le_bytes();
             }
         }
         bytes

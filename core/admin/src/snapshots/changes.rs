@@ -95,7 +95,6 @@ impl AdminClient {
 
     /// All ranges of [`AdminClient::page_changes`] from `offset` on. It retries for a minute when
     /// the cluster does not answer, and ends after an error.
-    #[must_use]
     pub fn changes<'a>(
         &'a self,
         snapshot: &'a Snapshot,

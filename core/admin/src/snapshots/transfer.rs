@@ -199,7 +199,6 @@ impl AdminClient {
 
     /// Reads the data within any `span` of a snapshot, in ascending extents of at most 4 MiB. What
     /// lies between them is zeros. The caller stops at the first error.
-    #[must_use]
     pub fn read_data<'a>(
         &'a self,
         snapshot: &'a Snapshot,
@@ -210,7 +209,6 @@ impl AdminClient {
 
     /// [`AdminClient::read_data`] in less memory. `window` is the most bytes of an extent, a multiple
     /// of 512 up to 4 MiB, and how many extents are read at a time.
-    #[must_use]
     pub fn read_data_within<'a>(
         &'a self,
         snapshot: &'a Snapshot,
@@ -231,7 +229,6 @@ impl AdminClient {
     }
 
     /// As [`AdminClient::read_data`] for all of `snapshot`, without the ascending ranges `lost`.
-    #[must_use]
     pub fn read_data_around<'a>(
         &'a self,
         snapshot: &'a Snapshot,
@@ -257,7 +254,6 @@ impl AdminClient {
 
     /// As [`AdminClient::read_data_around`], with zeros for the units that turn out to be corrupt. Each
     /// extent comes with the number of those bytes.
-    #[must_use]
     pub fn salvage_data<'a>(
         &'a self,
         snapshot: &'a Snapshot,

@@ -85,7 +85,7 @@ impl Shared {
     fn take_if(&self, group: &Group, bytes: u64, is_enough: impl Fn(u64) -> bool) -> bool {
         let pool = self.pool_bytes_for(group);
         let take = |used: u64| is_enough(pool.saturating_sub(used)).then_some(used + bytes);
-        let is_taken = self.pool_used.fetch_update(SeqCst, SeqCst, take).is_ok();
+        let is_taken = self.pool_used.try_update(SeqCst, SeqCst, take).is_ok();
         if is_taken {
             group.pool_held.fetch_add(bytes, SeqCst);
         }

@@ -129,7 +129,7 @@ impl Holder {
         // New times are durable before any byte changes.
         let punch = |edit: &mut Edit| sparse::punch(edit, caller, (file, &inner), &chunks);
         self.try_decide(LIVE, punch).await?;
-        let last = Some(end).filter(|_| next.is_none());
+        let last = next.is_none().then_some(end);
         for edge in [asked.start].into_iter().chain(last) {
             if !edge.is_multiple_of(block_bytes)
                 && let Some(block) =

@@ -158,7 +158,7 @@ impl Heads {
         self.age();
         let (totals, bytes) = (&self.totals, ENTRY_BYTES + key.len() + head.value_bytes);
         let add = |used| Some(used + bytes).filter(|used| *used <= totals.bytes_max);
-        if totals.bytes.fetch_update(Relaxed, Relaxed, add).is_ok() {
+        if totals.bytes.try_update(Relaxed, Relaxed, add).is_ok() {
             self.young_bytes += bytes;
             self.young.insert(key.into(), head);
         }

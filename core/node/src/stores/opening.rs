@@ -204,7 +204,7 @@ impl Opener {
         };
         config.node = system.map(succession::pool_owner);
         (config.pool, config.is_system) = (pool.number, system.is_none());
-        config.capacity_bytes = Some(capacity_bytes).filter(|_| !pool.is_nested());
+        config.capacity_bytes = (!pool.is_nested()).then_some(capacity_bytes);
         if self.is_recovering {
             // A dead grain proves a newer write, and cleaning would erase where it belongs.
             config.extent.compact_dead_percent = 100;

@@ -17,7 +17,6 @@ impl Compactor {
     ///
     /// # Errors
     /// [`CompactError`].
-    #[must_use]
     pub fn code(
         &self,
         job: CodingJob,

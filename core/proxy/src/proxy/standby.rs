@@ -67,7 +67,6 @@ impl StandbyWriter {
     ///
     /// # Errors
     /// [`IoError`].
-    #[must_use]
     pub fn stores_for(
         &self,
         ranges: &[Range<u64>],
@@ -92,7 +91,6 @@ impl StandbyWriter {
     ///
     /// # Errors
     /// [`IoError`].
-    #[must_use]
     pub fn mark_lost(&self, range: Range<u64>) -> BoxFuture<'_, Result<(), IoError>> {
         Box::pin(async move {
             let (loss, length) = (Original::lost(), range.end - range.start);

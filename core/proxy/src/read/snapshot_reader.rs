@@ -156,7 +156,6 @@ impl SnapshotReader {
     ///
     /// # Errors
     /// [`SnapshotReadError`]. Data on a store that does not answer is unavailable, and never listed.
-    #[must_use]
     pub fn find_unreadable<'a>(
         &'a self,
         ranges: &'a [Range<u64>],

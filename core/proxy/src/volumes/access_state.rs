@@ -107,7 +107,7 @@ impl Ports {
 
     /// This node holds the disk now.
     pub(super) fn attached(&self, own: NodeId, is_clustered: bool) {
-        let holder = Some(own).filter(|_| !is_clustered);
+        let holder = (!is_clustered).then_some(own);
         self.state().learn(holder, holder);
     }
 }

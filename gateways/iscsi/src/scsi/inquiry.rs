@@ -57,8 +57,9 @@ pub(crate) fn standard(unit: Option<&LogicalUnit>) -> Vec<u8> {
     data[8..16].copy_from_slice(VENDOR);
     data[16..32].copy_from_slice(PRODUCT);
     data[32..36].copy_from_slice(&revision());
-    for (slot, version) in data[58..].chunks_exact_mut(2).zip(VERSIONS) {
-        slot.copy_from_slice(&version.to_be_bytes());
+    let (slots, _) = data[58..].as_chunks_mut::<2>();
+    for (slot, version) in slots.iter_mut().zip(VERSIONS) {
+        *slot = version.to_be_bytes();
     }
     data
 }

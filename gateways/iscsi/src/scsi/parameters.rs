@@ -74,7 +74,7 @@ pub(crate) fn unmap_ranges(list: &[u8], geometry: Geometry) -> Result<Vec<(u64, 
     let block = u64::from(geometry.block_size_bytes);
     let mut total = 0_u64;
     let mut ranges = Vec::new();
-    for (index, descriptor) in descriptors.chunks_exact(16).enumerate() {
+    for (index, descriptor) in descriptors.as_chunks::<16>().0.iter().enumerate() {
         let mut first = [0; 8];
         first.copy_from_slice(&descriptor[..8]);
         let mut count = [0; 4];

@@ -49,7 +49,7 @@ impl Budget {
 
     fn take(&self, bytes: usize) -> bool {
         let add = |used: usize| Some(used + bytes).filter(|sum| *sum <= self.limit_bytes);
-        if self.used_bytes.fetch_update(Relaxed, Relaxed, add).is_err() {
+        if self.used_bytes.try_update(Relaxed, Relaxed, add).is_err() {
             return false;
         }
         let fits = self.parent.as_ref().is_none_or(|parent| parent.take(bytes));

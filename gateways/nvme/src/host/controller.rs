@@ -280,8 +280,8 @@ pub async fn discover(env: &Env, address: &str, host_nqn: &str) -> Result<Vec<St
     let mut names = Vec::new();
     for first in (1..end).step_by(DISCOVERY_PAGE_ENTRIES) {
         let page = read(first, DISCOVERY_PAGE_ENTRIES.min(end - first)).await?;
-        let entries = page.data.chunks_exact(DISCOVERY_ENTRY_BYTES);
-        names.extend(entries.map(|entry| name_at(entry, 256)));
+        let (entries, _) = page.data.as_chunks::<DISCOVERY_ENTRY_BYTES>();
+        names.extend(entries.iter().map(|entry| name_at(entry, 256)));
     }
     Ok(names)
 }

@@ -105,10 +105,7 @@ pub(super) fn set_version(access: &Access<'_>, head: &ObjectHead, response: &mut
 pub(super) fn set_written(access: &Access<'_>, head: &ObjectHead, response: &mut Response) {
     encryption::label(access, &head.attributes, response);
     response
-        .set_optional(
-            "x-amz-version-id",
-            Some(head.stamp).filter(|_| !head.is_null),
-        )
+        .set_optional("x-amz-version-id", (!head.is_null).then_some(head.stamp))
         .set_optional(
             "x-amz-expiration",
             lifecycle::expiration(&access.config().expiry, head),

@@ -124,7 +124,7 @@ async fn writes_holes_preallocation_and_truncation_agree_with_a_buffer() {
             assert!(data.bytes == bytes, "seed {seed}, step {step}");
             let from = random.below(BYTES);
             let next = |wanted| (from..size).find(|byte| has[at(byte / BLOCK)] == wanted);
-            let hole = next(false).or(Some(size).filter(|_| from < size));
+            let hole = next(false).or((from < size).then_some(size));
             assert_eq!(fs.seek(ROOT, file, from, Seek::Data).await, Ok(next(true)));
             assert_eq!(fs.seek(ROOT, file, from, Seek::Hole).await, Ok(hole));
         }

@@ -51,7 +51,7 @@ impl Kept {
             writer: entry.version.writer,
             overwriter,
             blob: match entry.target {
-                MapTarget::Data { blob, .. } => Some(blob).filter(|_| !entry.target.is_lost()),
+                MapTarget::Data { blob, .. } => (!entry.target.is_lost()).then_some(blob),
                 MapTarget::Hole => None,
             },
             pinned_by: entry.pinned_by,

@@ -190,7 +190,6 @@ impl SecretKeys {
     /// Gets the newest key as soon as there is one, so that this node has it before a failover or
     /// an outage of the key service. Never ends.
     #[inline(never)]
-    #[must_use]
     pub fn follow(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (env, directory, mut retries) = (&self.0.env, self.0.groups.directory(), RETRIES);

@@ -178,7 +178,6 @@ impl SecretKeys {
 
     /// Answers another node. The future may be dropped at any point.
     #[inline(never)]
-    #[must_use]
     pub fn answer(&self, request: SecretsKeyRequest) -> BoxFuture<'_, SecretsKeyReply> {
         Box::pin(async move {
             match self.work(request).await {

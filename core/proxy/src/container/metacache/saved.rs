@@ -76,7 +76,7 @@ impl SavedPages {
     fn states(&mut self) -> &mut [u64] {
         if self.states.len() < self.pages as usize {
             let take = |left: u64| left.checked_sub(u64::from(self.pages) * 8);
-            match self.budget_bytes.fetch_update(Relaxed, Relaxed, take) {
+            match self.budget_bytes.try_update(Relaxed, Relaxed, take) {
                 Ok(_) => self.states = vec![UNTOUCHED; self.pages as usize],
                 Err(_) => (self.pages, self.fenced_at) = (0, None),
             }
