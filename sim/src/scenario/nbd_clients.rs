@@ -47,7 +47,7 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
 
 /// Runs initiator `number` as an NBD client of whichever node holds the disk.
 pub(super) async fn run(agents: &Arc<Agents>, env: &Env, number: u32) {
-    for attempt in 0_u64.. {
+    for attempt in 0..=u64::MAX {
         if let Some(node) = agents.holder() {
             let client = ClientId::FIRST_INITIATOR + number;
             let id = ClientId { node, client };

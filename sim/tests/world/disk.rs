@@ -471,7 +471,7 @@ fn a_node_crashes_at_its_nth_disk_call() {
             surviving(&world, a, Survival::Nothing);
             world.crash_after_calls(a, calls, Crash::POWER);
             env.spawn("writing", async move {
-                for byte in 2.. {
+                for byte in 2..=u8::MAX {
                     write(&file, 0, byte, 512).await;
                     file.sync().await.expect("honest");
                 }

@@ -207,7 +207,7 @@ impl PeerPoller {
 
     async fn run(mut self) {
         let driver = Arc::clone(&self.link.driver);
-        for poll in 0_u64.. {
+        for poll in 0..=u64::MAX {
             // First, so that the records show what those jobs have done.
             self.collect_jobs();
             if let Ok(mirrors) = driver.control.mirrors().await {

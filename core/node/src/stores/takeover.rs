@@ -18,7 +18,7 @@ use hedgerow_env::{Env, event};
 use hedgerow_protocol::Residence;
 
 use super::list::{self, Listed};
-use super::opening::{HUNG_AFTER, Opened, Opener};
+use super::opening::{HUNG_AFTER, Opener};
 use super::succession;
 use crate::config::options::Takeover;
 use crate::error::{self, NodeError};
@@ -70,10 +70,8 @@ impl Search<'_> {
             }
         }
         let lost = match self.open_unless_hung(&pools, &marker).await {
-            Ok(Ok(opened)) => return Ok(first(pools, opened)),
-            Err(first) => return Ok(first),
-            Ok(Err(error)) if is_lost(&error) => error,
-            Ok(Err(error)) => return Err(error),
+            Err(error) if is_lost(&error) => error,
+            result => return result,
         };
         match self.take_over(&marker, &lost.to_string()).await {
             Ok(first) => Ok(first),
@@ -129,12 +127,12 @@ impl Search<'_> {
         }
     }
 
-    /// Opens the first of `pools`. `Err` is the first pool that took over because its drive hangs.
+    /// Opens the first of `pools`, or lets another drive take over if its drive hangs.
     async fn open_unless_hung(
         &mut self,
         pools: &[Listed],
         marker: &Marker,
-    ) -> Result<Opened, First> {
+    ) -> Result<First, NodeError> {
         let (env, opener) = (self.env, self.opener);
         let configured = self.configured.clone();
         let mut opening = pin!(async {
@@ -145,13 +143,13 @@ impl Search<'_> {
         });
         loop {
             if let Ok(opened) = env.timeout(HUNG_AFTER, opening.as_mut()).await {
-                return Ok(opened);
+                return opened.map(|opened| first(pools.to_vec(), opened));
             }
             let is_stalled = |directory| env.disk().is_stalled(directory, HUNG_AFTER / 2);
             if pools[0].directories().any(is_stalled)
                 && let Ok(first) = self.take_over(marker, "its drive does not answer").await
             {
-                return Err(first);
+                return Ok(first);
             }
         }
     }

@@ -55,7 +55,7 @@ async fn write(session: &BlockSession, block: u64) -> bool {
 
 /// Never returns.
 async fn keep_writing(machine: &Machine, session: &BlockSession) {
-    for block in 0.. {
+    for block in 0..=u64::MAX {
         write(session, block).await;
         machine.node.env().sleep(SECOND).await;
     }

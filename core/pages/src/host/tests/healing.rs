@@ -114,10 +114,8 @@ async fn a_damaged_entry_comes_back_from_a_peers_log() {
 
     // What was refilled stays: the next start asks nobody.
     cluster.nodes[hurt].power_cut().await;
-    for at in 0..3 {
-        if at != hurt {
-            cluster.nodes[at].power_cut().await;
-        }
+    for at in (0..3).filter(|at| *at != hurt) {
+        cluster.nodes[at].power_cut().await;
     }
     cluster.nodes[hurt].start().await;
     assert!(cluster.nodes[hurt].host().replica(GROUP).is_some());

@@ -152,8 +152,8 @@ async fn what_was_acknowledged_outlives_full_disks_everywhere() {
             cluster.nodes[0].disk.limit(u64::MAX);
             cluster.nodes[0].start().await;
         }
-        for at in 0..3 {
-            cluster.nodes[at].disk.limit(u64::MAX);
+        for node in &cluster.nodes[..3] {
+            node.disk.limit(u64::MAX);
         }
         for at in 0..3 {
             until_it(&cluster, at, false).await;

@@ -350,7 +350,7 @@ fn deleted_rows_do_not_pile_up_before_those_that_stand() {
             let mut model = MemoryState::default();
             let (mut index, mut most) = (0, 0);
             for range in b'a'..=b'l' {
-                for deed in [b'+', b'-', b'+', b'-'] {
+                for deed in *b"+-+-" {
                     index += 1;
                     let batch = Bytes::from(vec![deed, range]);
                     Thousand.apply(&mut model, index, &batch).unwrap();
