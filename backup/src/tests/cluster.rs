@@ -59,8 +59,8 @@ pub(super) struct State {
     pub(super) reads: Vec<u64>,
     /// Reads from this offset on are refused.
     pub(super) fail_from: Option<u64>,
-    /// What is corrupt in each snapshot. `None`: the cluster is too old to list damage.
-    pub(super) corrupt: Option<Vec<DamagedBytes>>,
+    /// What is corrupt in each snapshot.
+    pub(super) corrupt: Vec<DamagedBytes>,
     /// Reads from this offset on take an hour.
     pub(super) stall_from: Option<u64>,
     /// The last one is current. Each wraps by XOR.
@@ -113,6 +113,10 @@ impl LocalNode for Cluster {
 fn view(disk: &Disk) -> AdminReply {
     let (record, urls) = (disk.record.clone(), Vec::new());
     AdminReply::Disk(DiskView { record, urls })
+}
+
+fn details(disk: &Disk) -> AdminReply {
+    AdminReply::DiskReport(Box::new(report(&disk.record)))
 }
 
 fn report(record: &DiskRecord) -> DiskReport {
@@ -249,23 +253,14 @@ impl State {
 
     /// Lists what is corrupt, and refuses reads of it.
     fn answer_damage(&self, request: &AdminRequest) -> Option<AdminReply> {
-        match (request, self.corrupt.clone()) {
-            (AdminRequest::Damage(_), None) => {
-                Some(AdminReply::Refused("not at this level".into()))
-            }
-            (AdminRequest::Damage(_), Some(ranges)) => {
-                let cursor = None;
-                Some(AdminReply::Damage(Box::new(DamageReply::Ranges {
-                    ranges,
-                    cursor,
-                })))
-            }
-            (
-                AdminRequest::Snapshots(SnapshotRequest::Read { offset, length, .. }),
-                Some(ranges),
-            ) => {
+        match request {
+            AdminRequest::Damage(_) => Some(AdminReply::Damage(Box::new(DamageReply::Ranges {
+                ranges: self.corrupt.clone(),
+                cursor: None,
+            }))),
+            AdminRequest::Snapshots(SnapshotRequest::Read { offset, length, .. }) => {
                 let read = *offset..offset + u64::from(*length);
-                let is_corrupt = ranges.iter().any(|it| read.contains(&it.offset));
+                let is_corrupt = self.corrupt.iter().any(|it| read.contains(&it.offset));
                 is_corrupt.then(|| AdminReply::Refused("no intact copy".into()))
             }
             _ => None,
@@ -282,9 +277,8 @@ impl State {
                 damaged: 0,
                 silent_groups: Vec::new(),
             }),
-            AdminRequest::ShowDisk { name } | AdminRequest::ReportDisk { name } => {
-                view(self.disk(&name)?)
-            }
+            AdminRequest::ShowDisk { name } => view(self.disk(&name)?),
+            AdminRequest::ReportDisk { name } => details(self.disk(&name)?),
             AdminRequest::BackupSchedules(_) => return None,
             AdminRequest::Tenancy(TenancyRequest::CreateDisk {
                 name,
@@ -313,7 +307,7 @@ impl State {
             AdminRequest::SetPolicy(set) => {
                 let disk = (self.disks.iter_mut()).find(|disk| disk.record.disk == set.disk)?;
                 disk.record.description = set.change.description?;
-                view(disk)
+                details(disk)
             }
             AdminRequest::Trash(request) => {
                 let TrashRequest::Delete(deletion) = *request else {
@@ -460,7 +454,7 @@ impl State {
                 length,
             } => self.read(snapshot.id, offset..offset + u64::from(length))?,
             R::RenewGrants { .. } => SnapshotReply::Done,
-            R::FindUnreadable { .. } => SnapshotReply::Unreadable(self.corrupt.clone()?),
+            R::FindUnreadable { .. } => SnapshotReply::Unreadable(self.corrupt.clone()),
             R::Fill {
                 name, offset, data, ..
             } => {

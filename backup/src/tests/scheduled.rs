@@ -349,14 +349,13 @@ async fn a_scheduled_backup_with_zeros_is_a_failure_and_displaces_no_whole_one()
     let mut job = job(disk_id(&rig));
     job.schedule.skip_lost = true;
     rig.write(0, M, 1);
-    rig.cluster.state().corrupt = Some(Vec::new());
     let whole = made_by(&rig, &job).await;
     rig.write(0, M, 2);
-    rig.cluster.state().corrupt = Some(vec![DamagedBytes {
+    rig.cluster.state().corrupt = vec![DamagedBytes {
         offset: 0,
         length: BLOCK,
         is_lost: false,
-    }]);
+    }];
     for _ in 0..2 {
         let (made, error) = run_job(&rig, job.clone(), vec![job.clone()]).await;
         assert!(error.unwrap().contains("has zeros"));

@@ -14,11 +14,11 @@ async fn damaged() -> (Rig, CreatedBackup) {
     rig.write_chunks(3);
     let first = rig.back_up().await;
     rig.write(M, M, 9);
-    rig.cluster.state().corrupt = Some(vec![DamagedBytes {
+    rig.cluster.state().corrupt = vec![DamagedBytes {
         offset: M,
         length: BLOCK,
         is_lost: false,
-    }]);
+    }];
     (rig, first)
 }
 
@@ -64,7 +64,7 @@ async fn skipping_costs_only_the_corrupt_unit_and_the_next_backup_reads_it_again
     assert_eq!((removal.deleted.len(), removal.warnings.len()), (0, 1));
 
     // A repair shows in no diff.
-    rig.cluster.state().corrupt = Some(Vec::new());
+    rig.cluster.state().corrupt.clear();
     assert_eq!(rig.back_up().await.backup.base, Some(first.backup.id));
 }
 
