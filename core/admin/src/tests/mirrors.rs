@@ -141,17 +141,15 @@ fn a_stopped_mirror_says_what_to_run_and_where() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_cluster_has_no_mirrors_but_a_failed_listing_is_an_error() {
-    let old = AdminReply::RefusedWithCode {
+async fn a_failed_listing_does_not_say_that_there_are_no_mirrors() {
+    let refusal = AdminReply::RefusedWithCode {
         kind: RefusalKind::NEEDS_UPGRADE,
         message: String::new(),
     };
-    let (client, _) = cluster(vec![(NEW, vec![old, try_again()])]).await;
-    assert!(client.list_mirrors().await.unwrap().is_empty());
-    assert_eq!(
-        client.list_mirrors().await.unwrap_err().code,
-        ErrorCode::Unavailable
-    );
+    let (client, _) = cluster(vec![(NEW, vec![refusal, try_again()])]).await;
+    for code in [ErrorCode::NeedsUpgrade, ErrorCode::Unavailable] {
+        assert_eq!(client.list_mirrors().await.unwrap_err().code, code);
+    }
 }
 
 #[tokio::test(start_paused = true)]
