@@ -165,6 +165,8 @@ fn one_request_reads_from_many_blobs_and_says_which_it_cannot() {
 
 #[test]
 fn only_large_blobs_bypass_the_journal() {
+    // The payload is made of this number. A small one also occurs in the journal's frame headers.
+    const SEQUENCE: u64 = 0x5eed_b10b;
     for (threshold, is_direct) in [(4097, false), (4096, true)] {
         let world = World::new(1);
         let disk = world.disk().clone();
@@ -173,9 +175,9 @@ fn only_large_blobs_bypass_the_journal() {
         let env = world.env().with_tuning(tuning);
         world.run(async move {
             let (hblock, store) = start(&env, &Arc::default()).await;
-            let reply = write(&env, &hblock, store, 1, 1).await;
+            let reply = write(&env, &hblock, store, SEQUENCE, 1).await;
             assert!(matches!(reply, HBlockReply::Written { .. }), "{reply:?}");
-            let (_, payload) = blob(1, 8);
+            let (_, payload) = blob(SEQUENCE, 8);
             let holds_it = |directory| {
                 let mut files = disk
                     .paths(directory)
@@ -185,7 +187,7 @@ fn only_large_blobs_bypass_the_journal() {
             };
             let places = (holds_it("pool/extents"), holds_it("pool/journal"));
             assert_eq!(places, (is_direct, !is_direct), "from {threshold} bytes on");
-            let (_, bytes) = read(&env, &hblock, store, 1).await;
+            let (_, bytes) = read(&env, &hblock, store, SEQUENCE).await;
             assert_eq!(bytes[..1024], payload[512..1536]);
         });
     }
