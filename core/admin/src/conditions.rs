@@ -264,6 +264,10 @@ pub(crate) fn alerts(status: &ClusterStatus) -> impl Iterator<Item = &Alert> {
     };
     let alerts = status.alerts.iter();
     alerts.filter(|alert| {
+        if alert.kind == AlertKind::UpgradeUnfinished {
+            // Only the alert about a node comes from a condition. The cluster's comes from figures.
+            return !alert.subject.is_empty();
+        }
         matches!(
             alert.kind,
             IoBlocked
@@ -308,6 +312,8 @@ pub(crate) fn findings(status: &ClusterStatus) -> Vec<(Health, String)> {
     let health = |alert: &Alert| match alert.kind {
         // No copy is missing yet, and no host waits.
         AlertKind::DriveFailing | AlertKind::WritesMissing | AlertKind::JobStalled => Health::Ok,
+        // A node that runs a preview already counts as down.
+        AlertKind::UpgradeUnfinished => Health::Ok,
         AlertKind::NotExported | AlertKind::DataDirectoryFull
             if alert.severity == Severity::Warning =>
         {
