@@ -248,10 +248,14 @@ async fn a_change_whose_node_dies_is_in_the_log() {
         .env
         .timeout(A_WHILE, client.resize_disk(&disk, 8 << 20));
     let kill = async {
-        while observer.find_disk("a").await.unwrap().size_bytes == disk.size_bytes {}
+        while observer.find_disk("a").await.unwrap().size_bytes == disk.size_bytes {
+            // A read needs no timer, and the paused clock advances only while every task waits.
+            cluster.env.sleep(Duration::from_millis(1)).await;
+        }
         n4.process.kill();
     };
-    let (reply, ()) = join(shrink, kill).await;
+    let (reply, killed) = join(shrink, cluster.env.timeout(A_WHILE, kill)).await;
+    assert!(killed.is_ok(), "the disk kept its size: {reply:?}");
     assert!(!matches!(reply, Ok(Ok(_))), "{reply:?}");
 
     let page = observer.audit(&AuditFilter::default()).await.unwrap();
