@@ -48,6 +48,7 @@ async fn nothing_is_cleared_of_another_disk_that_has_come_to_the_same_name() {
             cut_from_bytes: Some(from_bytes),
         };
         let reply = told(&stage, request, cut).await;
+        assert!(stage.with(|state| state.grants > 0), "{reply:?}");
         assert_eq!(stage.with(|state| state.commits > 0), is_cleared);
         assert_eq!(matches!(reply, AdminReply::TryAgain(_)), !is_cleared);
         assert_eq!(stage.with(|state| state.holder), None);

@@ -18,7 +18,7 @@ use hedgerow_protocol::{
     GroupRequest, MapExtent, MapTarget, MapView, PathAnswer, PathCommand, PathQuery, PortalRecord,
     PortalTable, ROOT_GROUP, RootAnswer, RootCommand, RootOutcome, RootQuery, RootReply,
     RootRequest, SERVICE_GROUP, ShardCommand, ShardOutcome, ShardRefusal, ShardReply, ShardRequest,
-    ShardTable, decode, encode,
+    ShardTable, TenancyAnswer, TenancyQuery, decode, encode,
 };
 use hedgerow_proxy::{Proxy, ProxyConfig, Volumes};
 
@@ -117,6 +117,18 @@ impl State {
                 let mut listed = self.entries();
                 listed.entries.push(self.disk().into());
                 RootReply::Answer(RootAnswer::Entries(listed))
+            }
+            RootRequest::Query(RootQuery::Tenancy(TenancyQuery::DiskById(disk))) => {
+                let mut entries = self.entries();
+                if self.listed.is_none() {
+                    entries.entries.push(self.disk().into());
+                }
+                entries.entries.retain(|entry| entry.record.disk == disk);
+                RootReply::Answer(RootAnswer::Tenancy(TenancyAnswer::Page {
+                    total: entries.entries.len() as u64,
+                    entries,
+                    has_more: false,
+                }))
             }
             RootRequest::Query(RootQuery::Entries { name: None }) => {
                 RootReply::Outcomes(Vec::new())
