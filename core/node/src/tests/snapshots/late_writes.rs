@@ -7,9 +7,6 @@ use hedgerow_protocol::{LEVEL_SAFE_DEFAULTS, protocol_version_of};
 use super::*;
 use crate::tests::cluster::{A_WHILE, Cluster};
 
-/// The last RPC version without fills.
-const BEFORE_FILLS: u16 = 26;
-
 async fn begin_import(client: &AdminClient, is_clustered: bool) -> IncompleteDisk {
     let spec = json!({"name": "img", "size_bytes": 64 * BLOCK, "block_size": BLOCK,
         "clustered": is_clustered, "description": "golden"});
@@ -119,7 +116,7 @@ async fn no_request_of_a_failed_import_reaches_its_retry() {
 #[tokio::test(start_paused = true)]
 async fn an_import_works_through_an_older_node_and_with_an_older_holder() {
     let mut cluster = Cluster::empty();
-    cluster.versions.newest = BEFORE_FILLS;
+    cluster.versions.newest = VersionRange::SPOKEN.oldest;
     let (mut cluster, [n1, n2, _n3]) = cluster.with_three().await;
     cluster.versions = VersionRange::SPOKEN;
     let (n1, _n2) = (cluster.restart(1, n1).await, cluster.restart(2, n2).await);
