@@ -33,7 +33,8 @@ pub(crate) async fn copy_forward(
     };
     while let Some(request) = requests.recv().await {
         let mut backoff = Backoff::new(COPY_RETRY_FIRST, COPY_RETRY_MAX);
-        while let Err(error) = log.free_segment(request.clone(), make_snapshot()).await {
+        let snapshot = || raft.as_ref().map(|_| make_snapshot());
+        while let Err(error) = log.free_segment(request.clone(), snapshot()).await {
             let group = log.group();
             event!(env, Warn, "raft", "{group}: copying forward: {error}");
             // The next read may succeed. If not, a purge may make the entry unnecessary.

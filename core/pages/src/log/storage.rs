@@ -333,11 +333,11 @@ impl Log {
 
     /// Answers one request to free a segment: gives `make_snapshot`'s purge a chance where it can
     /// save much copying, then copies what is still live. May be aborted, and begun again, at any
-    /// moment.
+    /// moment. A replica that does not run has no `make_snapshot`, and waits for no purge.
     pub(crate) async fn free_segment(
         &self,
         request: CopyForward,
-        make_snapshot: impl Future<Output = ()>,
+        make_snapshot: Option<impl Future<Output = ()>>,
     ) -> io::Result<()> {
         let positions: BTreeSet<Position> = request.positions.iter().copied().collect();
         // What a snapshot now would let go. The newest entries stay in any case: they are copied.
@@ -346,7 +346,9 @@ impl Log {
         let end = end.saturating_sub(self.kept_entries);
         let at_once = self.journal.record_bytes_max() / COPIED_AT_ONCE_SHARE;
         let purgeable = || self.core().entry_bytes_at(&positions, end);
-        if purgeable() > at_once {
+        if let Some(make_snapshot) = make_snapshot
+            && purgeable() > at_once
+        {
             make_snapshot.await;
             let give_up = self.env.now() + PURGE_PATIENCE;
             loop {

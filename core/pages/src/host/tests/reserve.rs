@@ -195,7 +195,7 @@ async fn copying_that_is_aborted_half_way_keeps_no_segment() {
     for _ in 0..3 {
         // As when the replica comes to rest: the copies are written, and who wrote them is gone.
         let positions = log.journal.live_positions(stream);
-        let freeing = log.free_segment(CopyForward { stream, positions }, async {});
+        let freeing = log.free_segment(CopyForward { stream, positions }, Some(async {}));
         assert!(freeing.now_or_never().is_none(), "no copy is durable yet");
         assert!(log.journal.live_positions(stream).len() > before);
     }
