@@ -221,6 +221,9 @@ async fn root_outcome(service: &GroupService, version: u16, command: RootCommand
 
 #[tokio::test(start_paused = true)]
 async fn the_root_takes_new_commands_after_finalising_and_old_callers_before() {
+    use hedgerow_protocol::{LEVEL_SAFE_DEFAULTS, OLDEST_SERVING_LEVEL, protocol_version_of};
+    let older = protocol_version_of(OLDEST_SERVING_LEVEL);
+    let newer = protocol_version_of(LEVEL_SAFE_DEFAULTS);
     let env = MemoryNetwork::new(1).env();
     let replica = FakeReplica::new(&env, ROOT_GROUP, "node1:1");
     let replicas = Arc::new(FakeReplicas::default());
@@ -245,16 +248,20 @@ async fn the_root_takes_new_commands_after_finalising_and_old_callers_before() {
         committed: 1,
     };
     assert_eq!(
-        root_outcome(&service, 4, new()).await,
+        root_outcome(&service, newer, new()).await,
         RootOutcome::Refused(too_early)
     );
     assert_eq!(entries(), 0);
-    assert!(was_applied(root_outcome(&service, 3, old()).await));
+    assert!(was_applied(root_outcome(&service, older, old()).await));
 
-    root_outcome(&service, 4, RootCommand::Finalise { feature_level: 2 }).await;
-    assert!(was_applied(root_outcome(&service, 4, new()).await));
+    let finalise = |feature_level| RootCommand::Finalise { feature_level };
+    root_outcome(&service, newer, finalise(OLDEST_SERVING_LEVEL)).await;
+    assert!(was_applied(root_outcome(&service, older, new()).await));
+
+    root_outcome(&service, newer, finalise(LEVEL_SAFE_DEFAULTS)).await;
+    assert!(was_applied(root_outcome(&service, newer, new()).await));
     let before = entries();
-    let outcome = root_outcome(&service, 3, old()).await;
+    let outcome = root_outcome(&service, older, old()).await;
     assert!(
         format!("{outcome:?}").contains("upgrade this node"),
         "{outcome:?}"
