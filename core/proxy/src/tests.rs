@@ -137,8 +137,8 @@ struct State {
     sparse: bool,
     /// It is a hole by now.
     is_zeroed: bool,
-    /// How often the shard was asked for such, and what was moved.
-    walks: u32,
+    /// Compaction passes, each of which begins with a count of the garbage.
+    passes: u32,
     relocated: Vec<Relocate>,
     /// The newest blob that was written.
     header: Option<BlobHeader>,
@@ -369,7 +369,6 @@ impl Other {
     fn sparse(&self) -> ShardReply {
         let mut view = self.view();
         self.with(|state| {
-            state.walks += 1;
             state.look_ups -= 1;
             if !state.sparse {
                 view.extents.clear();
@@ -779,7 +778,7 @@ async fn a_container_that_nobody_writes_is_walked_once_and_a_lost_attachment_wal
     let stage = Stage::set().await;
     let disk = stage.attach().await;
     stage.seconds(30).await;
-    let walks = |stage: &Stage| stage.other.with(|state| state.walks);
+    let walks = |stage: &Stage| stage.other.with(|state| state.passes);
     assert_eq!(walks(&stage), 2, "each container once");
     disk.zero(0, 4096, OperationTag(1)).await.unwrap();
     stage.seconds(10).await;

@@ -12,10 +12,19 @@ const MIB: u64 = 1 << 20;
 /// What the played root and shard know of garbage.
 #[derive(Default)]
 pub(super) struct Played {
-    /// Moves until the first container is clean. None: the leader is too old to count.
+    /// Moves until the first container is clean. None: only `State::sparse` makes garbage.
     moves_left: Option<u32>,
     /// The root's and the shard's log entries for compactors.
     log: Vec<&'static str>,
+}
+
+/// The count of a container that is empty, or has one mostly dead blob.
+pub(super) fn counted(is_sparse: bool) -> ShardReply {
+    let count = GarbageCount {
+        live_bytes: u64::from(is_sparse) * 4096,
+        garbage_bytes: u64::from(is_sparse) * MIB,
+    };
+    ShardReply::Garbage { count, next: None }
 }
 
 impl Other {
@@ -27,7 +36,10 @@ impl Other {
     pub(super) fn answer_compaction(&self, request: &ShardRequest) -> Option<ShardReply> {
         let left = self.with(|state| state.compaction.moves_left);
         let outcome = match (request, left) {
-            (ShardRequest::Garbage { .. }, None) => return Some(ShardReply::Names(Vec::new())),
+            (ShardRequest::Garbage { .. }, None) => {
+                self.with(|state| state.passes += 1);
+                return Some(counted(self.with(|state| state.sparse)));
+            }
             (ShardRequest::Garbage { container, .. }, Some(left)) => {
                 let count = GarbageCount {
                     live_bytes: 4096,

@@ -98,6 +98,11 @@ impl Other {
                 let next = (has_more.then_some(200)).or(has_rows.then_some(INHERITED_ROWS_FOLLOW));
                 HistoryAnswer::Inherited { view, next }
             }
+            ShardRequest::Garbage { .. }
+                if self.with(|state| state.flattening.has_sparse_history) =>
+            {
+                return Some(super::compaction::counted(true));
+            }
             ShardRequest::History(HistoryQuery::Sparse { .. })
                 if self.with(|state| state.flattening.has_sparse_history) =>
             {

@@ -155,8 +155,9 @@ async fn nothing_is_merged_on_nearly_full_stores_which_count_more_as_garbage() {
         .with(|state| state.merging.live_percents.clone());
     assert_eq!(thresholds, [90].into());
 
+    // After 40 s without room, the backoff between two attempts has grown to 32 s.
     stage.fill_stores(60);
-    stage.seconds(20).await;
+    stage.seconds(40).await;
     assert_eq!(stage.groups_left(), 0);
 }
 

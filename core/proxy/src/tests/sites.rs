@@ -94,10 +94,10 @@ impl Cluster {
         let current = self.with(|world| world.placement.clone());
         let reply = match body {
             GroupBody::Root(RootRequest::Query(RootQuery::Entries { name: None })) => {
-                let mut record = Other::record();
-                record.policy = self.with(|world| world.policy.clone());
+                let mut listed = self.other.with(|state| state.history.entries());
+                listed.entries[0].record.policy = self.with(|world| world.policy.clone());
                 self.with(|world| world.policy_queries += 1);
-                return GroupReply::Root(RootReply::Answer(RootAnswer::Disks(vec![record])));
+                return GroupReply::Root(RootReply::Answer(RootAnswer::Entries(listed)));
             }
             GroupBody::Root(request) => return GroupReply::Root(self.other.root(request)),
             GroupBody::Shard(ShardRequest::Propose(all)) => {
