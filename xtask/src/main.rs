@@ -172,6 +172,7 @@ mod tests {
             "git-install --profile ci --target-dir target",
             "trained",
             "upgrade --old a --no-build --write-fixture",
+            "upgrade --write-fixture --variant 99a7f394-full",
         ] {
             assert_eq!(exit_code(line), None, "{line}");
         }

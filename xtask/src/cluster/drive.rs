@@ -40,7 +40,7 @@ impl Drive {
         Self::mount_sized(image, mount_point, IMAGE_BYTES)
     }
 
-    pub(super) fn mount_sized(
+    pub(crate) fn mount_sized(
         image: &Path,
         mount_point: &Path,
         bytes: u64,
@@ -49,7 +49,9 @@ impl Drive {
         drop(std::fs::remove_file(image));
         File::create_new(image)?.set_len(bytes)?;
         std::fs::create_dir_all(mount_point)?;
-        let options = "-q -t ext4 -T largefile -J size=16 -E lazy_itable_init,lazy_journal_init";
+        // No blocks are reserved, so the drive is as full for root as for any user.
+        let options =
+            "-q -t ext4 -m 0 -T largefile -J size=16 -E lazy_itable_init,lazy_journal_init";
         expected(system("mke2fs").args(options.split(' ')).arg(image))?;
         let mut mount = system("mount");
         mount.args(["-o", "loop,noinit_itable"]);

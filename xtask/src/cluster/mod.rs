@@ -37,6 +37,7 @@ use self::accounts::PublicPaths;
 pub(crate) use self::clients::{isolated, make_certificate, same_trees, text};
 pub(crate) use self::config::{Config, Gateway, Pool};
 pub(crate) use self::dev::{Dev, DevStart, start_with_api};
+pub(crate) use self::drive::Drive;
 pub(crate) use self::link::Link;
 pub(crate) use self::network::{Host, Switch, ip};
 pub(crate) use self::node::Node;

@@ -9,45 +9,56 @@ use anyhow::{Context as _, ensure};
 use super::step;
 use crate::cluster::program;
 use crate::upgrade::dev_cluster::DevCluster;
-use crate::upgrade::fixture::{self, Identities};
+use crate::upgrade::fixture::{Fixture, Identities, Store};
 use crate::upgrade::identity;
 use crate::upgrade::metadata_backup;
 use crate::upgrade::model::Model;
-use crate::upgrade::release::{OLDEST_SERVING_LEVEL, RELEASES, Release};
+use crate::upgrade::no_room;
+use crate::upgrade::release::OLDEST_SERVING_LEVEL;
 use crate::upgrade::script::Action;
 use crate::upgrade::unmigrated;
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let mut summaries = Vec::new();
-    for release in RELEASES {
-        let folder = folder.join(release.name());
+    for fixture in Fixture::all() {
+        let folder = folder.join(fixture.name);
         std::fs::create_dir(&folder)?;
-        summaries.push(take_over(release, &folder).context(release.name())?);
-        let mut written = release.script.written.iter();
+        summaries.push(take_over(&fixture, &folder).context(fixture.name)?);
+        let mut written = fixture.script.written.iter();
         if written.any(|action| matches!(action, Action::BackupMetadata)) {
             step("plan a recovery from its metadata backup", || {
-                recover(release, &folder.join("recovery"))
+                recover(&fixture, &folder.join("recovery"))
             })?;
         }
     }
     step("recover a store that was not migrated", || {
         let folder = folder.join("unmigrated");
         std::fs::create_dir(&folder)?;
-        let oldest = RELEASES.iter().min_by_key(|release| release.level);
-        let (model, _) = fixture::unpack(oldest.context("no release")?, &folder)?;
-        unmigrated::recover(&folder, &model)
+        let oldest = Fixture::all().next().context("no fixture")?;
+        unmigrated::recover(&folder, &oldest.unpack(&folder)?.model)
     })?;
     Ok(summaries.join("; "))
 }
 
-fn take_over(release: &'static Release, folder: &Path) -> anyhow::Result<String> {
-    let name = release.name();
-    let (mut model, mut identities) = step(&format!("unpack the store of {name}"), || {
-        fixture::unpack(release, folder)
+fn take_over(fixture: &Fixture, folder: &Path) -> anyhow::Result<String> {
+    let name = fixture.name;
+    let Store {
+        mut model,
+        mut identities,
+        drive,
+    } = step(&format!("unpack the store of {name}"), || {
+        fixture.unpack(folder)
     })?;
-    let start = || DevCluster::start(release, &program(), folder);
+    let start = || DevCluster::start(fixture.level(), &program(), folder);
+    if let Some(drive) = &drive {
+        step("on a full drive it refuses to migrate", || {
+            drive.fill()?;
+            no_room::check_refusal(&folder.join("data"), start)?;
+            drive.make_room()
+        })?;
+    }
     let mut cluster = step("open it, check its states", || {
-        fixture::open(release, &program(), folder)
+        fixture.open(&program(), folder)
     })?;
     step("read everything, check the SCSI identities", || {
         verify(&cluster, &model, &identities)
@@ -59,7 +70,7 @@ fn take_over(release: &'static Release, folder: &Path) -> anyhow::Result<String>
     );
     let level = step("finalise", || cluster.cli().finalise())?;
     step("continue its script", || {
-        for action in release.script.continued {
+        for action in fixture.script.continued {
             let performed = cluster.perform(*action, &mut model);
             performed.with_context(|| format!("{action:?}"))?;
             if let Action::Delete(disk) = action {
@@ -88,11 +99,11 @@ fn take_over(release: &'static Release, folder: &Path) -> anyhow::Result<String>
 }
 
 /// Works on a second copy of the store, in which the release's backup is the only one.
-fn recover(release: &'static Release, folder: &Path) -> anyhow::Result<()> {
+fn recover(fixture: &Fixture, folder: &Path) -> anyhow::Result<()> {
     std::fs::create_dir(folder)?;
-    fixture::unpack(release, folder)?;
-    let cluster = DevCluster::start(release, &program(), folder)?;
-    metadata_backup::plan_recovery(release, cluster, folder)
+    fixture.unpack(folder)?;
+    let cluster = DevCluster::start(fixture.level(), &program(), folder)?;
+    metadata_backup::plan_recovery(fixture, cluster, folder)
 }
 
 fn verify(cluster: &DevCluster, model: &Model, identities: &Identities) -> anyhow::Result<()> {

@@ -11,7 +11,6 @@ use super::cli::Cli;
 use super::clients::Clients;
 use super::metadata_backup;
 use super::model::{Contents, Model};
-use super::release::Release;
 use super::script::Action::{
     self, AddPools, Await, AwaitFlush, Backup, BackupMetadata, CloneOf, Create, CreateBucket,
     CreateLimitedKey, CreateOpenShare, CreateShare, Delete, DeleteObject, Discard, Duplicate,
@@ -39,17 +38,13 @@ pub(crate) struct DevCluster {
     /// The backups made since its start, by disk. `backup restore` cannot find the newest by name
     /// if this machine's clock is behind the one that wrote the fixture.
     backup_ids: BTreeMap<&'static str, String>,
-    /// Whose store it runs on.
-    release: &'static Release,
+    /// The feature level at which its store was written.
+    level: u64,
 }
 
 impl DevCluster {
     /// Starts it on ports that are free now. Nodes that moved find each other through their seeds.
-    pub(crate) fn start(
-        release: &'static Release,
-        program: &Path,
-        folder: &Path,
-    ) -> anyhow::Result<Self> {
+    pub(crate) fn start(level: u64, program: &Path, folder: &Path) -> anyhow::Result<Self> {
         let (data, ports) = (folder.join("data"), free_ports(6)?);
         let addresses: Vec<String> = ports
             .iter()
@@ -65,7 +60,7 @@ impl DevCluster {
             program: program.to_owned(),
             ..DevStart::new(&data, ports[0])
         };
-        if release.level >= LEVEL_SHARES {
+        if level >= LEVEL_SHARES {
             let gateways = ["--nfs", &addresses[4], "--s3", &addresses[5]];
             start.arguments = gateways.map(str::to_owned).into();
         }
@@ -81,7 +76,7 @@ impl DevCluster {
                 s3_port: ports[5],
             },
             backup_ids: BTreeMap::new(),
-            release,
+            level,
         };
         cluster.cli().wait_whole()?;
         Ok(cluster)
@@ -156,7 +151,7 @@ impl DevCluster {
             AddPools => self.add_pools(),
             Restart => {
                 self.dev.interrupt()?;
-                *self = Self::start(self.release, &self.program, &self.folder)?;
+                *self = Self::start(self.level, &self.program, &self.folder)?;
                 Ok(())
             }
             AwaitFlush => self.await_flush(&model.label()),
@@ -164,6 +159,7 @@ impl DevCluster {
             KillDuringWrites(disk, offset, count) => {
                 self.kill_during_writes(disk, offset, count, &model.pattern(COMPRESSIBLE))
             }
+            Action::KillDuringSplit(shard) => self.kill_during_split(shard),
         }
     }
 
@@ -225,6 +221,29 @@ impl DevCluster {
             qemu.wait_line(&acknowledged, qemu::COPY_TIMEOUT)?;
         }
         self.dev.process.kill()
+    }
+
+    /// The root's leader logs each step of a split before it proposes that step.
+    fn kill_during_split(&mut self, shard: &str) -> anyhow::Result<()> {
+        let mut split = Command::new(&self.program);
+        split.args(["shard", "split", shard, "--connect", &self.address]);
+        let split = Background::start("shard split", &mut split)?;
+        let end = Instant::now() + CONVERGE_TIMEOUT;
+        while !self.dev.process.tail().contains(": SplitCopied") {
+            ensure!(Instant::now() < end, "nothing was copied{}", split.tail());
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        self.dev.process.kill()?;
+        ensure!(
+            !self.has_opened_shard()?,
+            "the new shard opened before the kill; run this again"
+        );
+        Ok(())
+    }
+
+    /// Whether any start in this folder has logged that the new shard of a split opens.
+    pub(super) fn has_opened_shard(&self) -> anyhow::Result<bool> {
+        holds(&self.folder.join("logs"), ": ShardOpened")
     }
 
     /// If the object gets server-side encryption, this checks that no file has its plaintext.
@@ -319,9 +338,7 @@ impl DevCluster {
                     expected(qemu.arg(model.image(name)).arg(self.url(name)?))?;
                 }
                 Contents::Share(files) => {
-                    let found = self
-                        .clients
-                        .files(name, self.release.level >= LEVEL_XATTRS)?;
+                    let found = self.clients.files(name, self.level >= LEVEL_XATTRS)?;
                     ensure!(found == *files, "{name} differs; it has {:?}", found.keys());
                 }
                 Contents::Bucket(objects) => {

@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use super::cli::Cli;
 use super::dev_cluster::DevCluster;
+use super::fixture::Fixture;
 use super::model::{Contents, Model};
-use super::release::Release;
 use super::script::Action;
 use crate::cluster::logs::Log;
 use crate::cluster::{START_TIMEOUT, free_ports, program};
@@ -23,9 +23,9 @@ pub(super) const REPOSITORY: &str = "metadata-backups";
 /// Before the backup, the script writes and discards only whole blocks of this size.
 const BLOCK_BYTES: usize = 4096;
 
-/// Kills `cluster`, and plans its recovery from the backup that `release` made.
+/// Kills `cluster`, and plans its recovery from the backup in `fixture`.
 pub(crate) fn plan_recovery(
-    release: &Release,
+    fixture: &Fixture,
     mut cluster: DevCluster,
     folder: &Path,
 ) -> anyhow::Result<()> {
@@ -63,16 +63,16 @@ pub(crate) fn plan_recovery(
     let repository = data.join(REPOSITORY).display().to_string();
     let plan = ["recover", "plan", "--lost=node-1,node-2,node-3"];
     let report = cli.ask(&[&plan[..], &["--metadata-backup", &repository]].concat())?;
-    let model = model_at_backup(release, &folder.join("at-backup"))?;
+    let model = model_at_backup(fixture, &folder.join("at-backup"))?;
     check_report(&report["recovery"], &model).with_context(|| report.to_string())
 }
 
-fn model_at_backup(release: &Release, folder: &Path) -> anyhow::Result<Model> {
+fn model_at_backup(fixture: &Fixture, folder: &Path) -> anyhow::Result<Model> {
     std::fs::create_dir(folder)?;
     let mut model = Model::new(folder);
-    let actions = release.script.written.iter();
+    let actions = fixture.written();
     for action in actions.take_while(|action| !matches!(action, Action::BackupMetadata)) {
-        model.apply(*action)?;
+        model.apply(action)?;
     }
     Ok(model)
 }

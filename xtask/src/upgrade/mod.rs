@@ -12,13 +12,16 @@ pub(crate) mod fixture;
 pub(crate) mod identity;
 pub(crate) mod metadata_backup;
 pub(crate) mod model;
+pub(crate) mod no_room;
 mod offline;
 pub(crate) mod release;
 mod rolling;
 pub(crate) mod script;
 mod shares;
+mod small_drive;
 mod states;
 pub(crate) mod unmigrated;
+mod variants;
 mod xattrs;
 
 use std::path::PathBuf;
@@ -27,7 +30,9 @@ use std::time::Instant;
 use anyhow::{Context as _, ensure};
 use clap::builder::PossibleValuesParser;
 
+use self::fixture::Fixture;
 use self::release::{RELEASES, Release};
+use self::variants::VARIANTS;
 use crate::ci;
 use crate::e2e::empty_folder;
 
@@ -46,15 +51,26 @@ pub(crate) struct Options {
     /// Instead of upgrading, let the release write its store in tests/fixtures again
     #[arg(long)]
     write_fixture: bool,
+    /// Write this store, which a release leaves on top of an earlier release's
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "write_fixture",
+        conflicts_with = "from"
+    )]
+    #[arg(value_parser = PossibleValuesParser::new(VARIANTS.iter().map(|one| one.name)))]
+    variant: Option<String>,
 }
 
 pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
-    let is_chosen = |release: &&Release| options.from.as_deref() == Some(release.name());
-    let release = RELEASES.iter().find(is_chosen).or(RELEASES.last());
-    run(options, release.expect("there is a release"))
+    let name = options.variant.as_deref().or(options.from.as_deref());
+    let chosen = Fixture::all().find(|fixture| name == Some(fixture.name));
+    let latest = RELEASES.last().expect("there is a release");
+    run(options, &chosen.unwrap_or(Fixture::of(latest)))
 }
 
-fn run(options: &Options, release: &'static Release) -> anyhow::Result<()> {
+fn run(options: &Options, fixture: &Fixture) -> anyhow::Result<()> {
+    let release = fixture.writer;
     let old = match &options.old {
         Some(path) => {
             ensure!(path.is_file(), "--old {}: no such file", path.display());
@@ -68,7 +84,7 @@ fn run(options: &Options, release: &'static Release) -> anyhow::Result<()> {
     let folder = empty_folder("upgrade/run")?;
     let began = Instant::now();
     let result = if options.write_fixture {
-        fixture::write(release, &old, &folder)
+        fixture.write(&old, &folder)
     } else if release.level < release::OLDEST_SERVING_LEVEL {
         offline::run(&old, &folder)
     } else {

@@ -144,6 +144,7 @@ impl Model {
             CreateLimitedKey(_)
             | BackupMetadata
             | SplitShard
+            | Action::KillDuringSplit(_)
             | AddPools
             | Restart
             | Action::TrustRoot(_)

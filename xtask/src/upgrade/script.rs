@@ -8,8 +8,8 @@ use super::states::State::{
     SortedFiles,
 };
 
-const KIB: u64 = 1 << 10;
-const MIB: u64 = 1 << 20;
+pub(super) const KIB: u64 = 1 << 10;
+pub(super) const MIB: u64 = 1 << 20;
 /// The size of a container.
 const GIB: u64 = 1 << 30;
 /// Data repeats with one of these periods. Snappy shrinks the short one, but the long one exceeds
@@ -77,6 +77,8 @@ pub(crate) enum Action {
     /// killed as soon as it has acknowledged the last one, so that a staged range or a write log
     /// stays open.
     KillDuringWrites(&'static str, u64, u64),
+    /// Shard. The cluster is killed after the shard's rows were copied, before the new shard opens.
+    KillDuringSplit(&'static str),
 }
 
 use Action::{
@@ -138,9 +140,9 @@ pub(super) const DISKS: Script = Script {
 };
 
 const XCHACHA: &str = "--cipher=xchacha20-poly1305";
-const AES: &str = "--cipher=aes-256-gcm";
-const COMPRESS: &str = "--compression";
-const DEDUPLICATE: &str = "--deduplication";
+pub(super) const AES: &str = "--cipher=aes-256-gcm";
+pub(super) const COMPRESS: &str = "--compression";
+pub(super) const DEDUPLICATE: &str = "--deduplication";
 
 /// Snapshots, clones, the data services, a share, buckets and backups. Encrypted writes are short,
 /// because xz cannot shrink them.

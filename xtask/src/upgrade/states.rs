@@ -27,10 +27,14 @@ pub(crate) enum State {
     Coded(&'static str, &'static str),
     /// Every node keeps metadata in a sorted file.
     SortedFiles,
+    /// Every node keeps metadata in redb, and none in a sorted file.
+    Redb,
     /// The limited key opens its part of this bucket, and not the rest.
     LimitedKey(&'static str),
     /// The cluster has this many shards, and no split is in progress.
     Shards(usize),
+    /// The shard with this number has a container.
+    ShardInUse(u64),
     /// The cluster has this many pools, and each holds a container.
     Pools(usize),
 }
@@ -44,7 +48,7 @@ impl State {
             wait_for(|| cli.ask(&["disk", "show", disk]), is_saving)
         };
         let result = match self {
-            Self::DeadGrains | Self::DroppedGrains(_) | Self::SortedFiles => {
+            Self::DeadGrains | Self::DroppedGrains(_) | Self::SortedFiles | Self::Redb => {
                 wait_for(|| self.check_files(data).map(|()| json!({})), |_| Some(()))
             }
             Self::Compressed(disk) => saves(disk, "compression_bytes"),
@@ -64,6 +68,14 @@ impl State {
                         .then_some(())
                 },
             ),
+            Self::ShardInUse(number) => wait_for(
+                || cli.ask(&["shard", "list"]),
+                |list| {
+                    let mut shards = list["shards"].as_array()?.iter();
+                    let shard = shards.find(|shard| shard["shard"] == number)?;
+                    (shard["containers"].as_u64()? > 0).then_some(())
+                },
+            ),
             Self::Pools(count) => wait_for(
                 || cli.ask(&["pool", "list"]),
                 |list| {
@@ -81,7 +93,7 @@ impl State {
     pub(crate) fn is_in_files(self) -> bool {
         matches!(
             self,
-            Self::DeadGrains | Self::DroppedGrains(_) | Self::SortedFiles
+            Self::DeadGrains | Self::DroppedGrains(_) | Self::SortedFiles | Self::Redb
         )
     }
 
@@ -91,6 +103,12 @@ impl State {
             if matches!(self, Self::SortedFiles) {
                 let has_root = holds(&data.join(format!("node-{node}")), "HGSR")?;
                 ensure!(has_root, "node-{node} has no sorted file");
+                continue;
+            }
+            if matches!(self, Self::Redb) {
+                let states = data.join(format!("node-{node}/pool-0/pages"));
+                let is_in_redb = holds(&states, "redb")? && !holds(&states, "HGSR")?;
+                ensure!(is_in_redb, "node-{node} has metadata that is not in redb");
                 continue;
             }
             let segments = extents::read(&data.join(format!("node-{node}/pool-0/extents")))?;
