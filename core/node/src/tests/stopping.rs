@@ -145,8 +145,9 @@ async fn no_single_copy_lands_on_a_node_whose_maintenance_is_granted() {
     let (cluster, machines) = start("a/1 a/1 a/1").await;
     let admin = machines[0].admin();
     let size_bytes = 16 * CONTAINER_BYTES;
-    // The writes begin at this time after the request, or else as soon as it is answered.
-    for delay_ms in [Some(0), Some(1), Some(5), Some(20), Some(100), None] {
+    // The request is sent after 5 ms. The writes begin around that time, or else as soon as it is
+    // answered.
+    for delay_ms in (0..=10).chain([25, 100]).map(Some).chain([None]) {
         let policy = json!({"replication_factor": 1, "size_bytes": size_bytes});
         let (disk, _) = create(&admin, policy).await;
         let write = async || {
@@ -160,7 +161,11 @@ async fn no_single_copy_lands_on_a_node_whose_maintenance_is_granted() {
                 write().await;
             }
         };
-        let is_granted = join(maintain(&admin, "n3"), meanwhile).await.0.is_ok();
+        let request = async {
+            cluster.env.sleep(Duration::from_millis(5)).await;
+            maintain(&admin, "n3").await
+        };
+        let is_granted = join(request, meanwhile).await.0.is_ok();
         if delay_ms.is_none() {
             assert!(is_granted);
             write().await;
