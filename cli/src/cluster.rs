@@ -159,7 +159,9 @@ async fn upgrade(
     if !in_json {
         say!("{}\n{}", table(&levels), refused_hosts::text(&levels));
     }
-    if !check && !levels.is_current() {
+    if !check && levels.is_current() {
+        levels.check_release(ignore_down)?;
+    } else if !check {
         let level = levels.newest_level;
         levels.check_ready(ignore_down)?;
         refused_hosts::consent(&levels, !yes && confirm::is_interactive(), cut_off_hosts)?;

@@ -1,8 +1,8 @@
 //! `hedgerow cluster upgrade --plan` and `--roll`: restarts the nodes one at a time.
 //!
 //! Invariants: a node is told to stop only while the cluster is whole, and not while it is the
-//! active proxy of a pair; the roll goes on only once that node has really started again; no node
-//! is told to stop while some node's file is known to need a change.
+//! active proxy of a pair; the roll goes on only once that node has really started again, with
+//! this release; no node is told to stop while some node's file is known to need a change.
 //! Does not: install anything. The operator does, or the command of `--exec`.
 
 mod files;
@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use hedgerow_admin::{ErrorCode, Node, Pair, PairRole, roll_obstacle, roll_order};
+use hedgerow_admin::{AdminError, ErrorCode, Node, Pair, PairRole, roll_obstacle, roll_order};
 use serde_json::json;
 
 use self::files::FileState;
@@ -139,14 +139,22 @@ pub(crate) async fn roll(session: &Session, options: &RollOptions) -> anyhow::Re
             let with = if done.is_empty() { "" } else { " with" };
             let name = &node.name;
             let word = shell_word(name);
-            bail!(
+            let text = format!(
                 "the roll stopped at {name}: {error:#}; to go on, run it again{with}{skips}\n\
                  If you give up instead, end its maintenance with `hedgerow cluster maintenance {word} --off`"
             );
+            if code_of(&error) == Some(ErrorCode::NeedsUpgrade) {
+                return Err(AdminError::new(ErrorCode::NeedsUpgrade, text).into());
+            }
+            bail!(text);
         }
         done.push(node.name.clone());
     }
     roll.until(|| roll.whole()).await.map(drop)
+}
+
+fn code_of(error: &anyhow::Error) -> Option<ErrorCode> {
+    error.downcast_ref::<AdminError>().map(|error| error.code)
 }
 
 struct Roll<'a> {
@@ -176,7 +184,7 @@ impl Roll<'_> {
                 Ok(found) => return Ok(found),
                 Err(error) => error,
             };
-            let code = (error.downcast_ref::<hedgerow_admin::AdminError>()).map(|error| error.code);
+            let code = code_of(&error);
             if matches!(
                 code,
                 Some(ErrorCode::Forbidden | ErrorCode::Unauthenticated)
@@ -247,6 +255,12 @@ impl Roll<'_> {
         Ok(starts)
     }
 
+    async fn is_upgraded(&self, node: &Node) -> anyhow::Result<bool> {
+        let levels = self.session.client.feature_levels().await?;
+        let is_upgraded = levels.is_upgraded(&node.id);
+        is_upgraded.with_context(|| format!("{} has not reported its level yet", node.name))
+    }
+
     async fn restart(&self, node: &Node) -> anyhow::Result<()> {
         let starts = self.until(|| self.prepare(node)).await?;
         match self.command {
@@ -261,6 +275,10 @@ impl Roll<'_> {
             }
         };
         self.until(restarted).await?;
+        if !self.until(|| self.is_upgraded(node)).await? {
+            let text = format!("{} came back with an older release", node.name);
+            return Err(AdminError::new(ErrorCode::NeedsUpgrade, text).into());
+        }
         self.until(|| self.maintain(node, None)).await
     }
 }

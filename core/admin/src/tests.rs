@@ -236,4 +236,17 @@ fn an_upgrade_names_the_nodes_that_hold_it_up() {
     assert_eq!((ready.is_current(), code(&ready)), (false, Ok(())));
     let done = levels(2, [Some(2), Some(2), None]);
     assert!(done.is_current() && done.waiting_for.is_empty());
+
+    // No node that answers has this build's level.
+    let new = hedgerow_protocol::FEATURE_LEVEL;
+    let old = levels(new - 1, [Some(new - 1), Some(new - 1), None]);
+    let refusal = old.check_release(false).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::NeedsUpgrade);
+    assert!(refusal.message.contains("on a, b; no answer from c"));
+    let finished = levels(new, [Some(new), Some(new), None]);
+    assert!(finished.check_release(false).is_ok());
+    let id = &old.nodes[0].id;
+    assert_eq!(old.is_upgraded(id), Some(false));
+    assert_eq!(finished.is_upgraded(id), Some(true));
+    assert_eq!(levels(new, [None; 3]).is_upgraded(id), None);
 }

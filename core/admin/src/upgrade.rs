@@ -4,8 +4,8 @@
 //! Does not: decide whether the level may be raised. The node checks every node again.
 
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, LEVEL_SAFE_DEFAULTS, LevelReport, NodeRefusals, NodeState, NotReady,
-    OLDEST_SERVING_LEVEL,
+    AdminReply, AdminRequest, FEATURE_LEVEL, LEVEL_SAFE_DEFAULTS, LevelReport, NodeRefusals,
+    NodeState, NotReady, OLDEST_SERVING_LEVEL,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -106,7 +106,30 @@ impl FeatureLevels {
     /// [`ErrorCode::NeedsUpgrade`] naming the nodes that are older, else [`ErrorCode::Unavailable`]
     /// naming those that did not answer.
     pub fn check_ready(&self, ignore_down: bool) -> Result<(), AdminError> {
-        let checked = self.report.check_ready(self.newest_level, ignore_down);
+        self.check_level(self.newest_level, ignore_down)
+    }
+
+    /// Checks that the cluster has this build's level, or that every node supports that level.
+    /// [`Self::is_current`] also holds for a cluster in which no node has been upgraded.
+    ///
+    /// # Errors
+    /// As [`Self::check_ready`].
+    pub fn check_release(&self, ignore_down: bool) -> Result<(), AdminError> {
+        if self.feature_level >= FEATURE_LEVEL {
+            return Ok(());
+        }
+        self.check_level(FEATURE_LEVEL, ignore_down)
+    }
+
+    /// Whether the node with this id supports this build's level. `None` if it did not answer.
+    #[must_use]
+    pub fn is_upgraded(&self, id: &str) -> Option<bool> {
+        let node = self.nodes.iter().find(|node| node.id == id)?;
+        Some(node.feature_level? >= FEATURE_LEVEL)
+    }
+
+    fn check_level(&self, level: u16, ignore_down: bool) -> Result<(), AdminError> {
+        let checked = self.report.check_ready(level, ignore_down);
         checked.map_err(|error| match error {
             NotReady::Older(text) => AdminError::new(ErrorCode::NeedsUpgrade, text),
             NotReady::Silent(text) => AdminError::new(ErrorCode::Unavailable, text),
