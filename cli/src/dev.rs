@@ -187,6 +187,22 @@ fn key_file(directory: &Path) -> PathBuf {
     directory.join("master.keys")
 }
 
+/// Refuses a store that has lost its key file, since a new master key would unwrap nothing. Each
+/// release with an access key creates the key file first. Preview 1 has neither, and gets both.
+fn check_key_file(directory: &Path) -> anyhow::Result<()> {
+    let path = key_file(directory);
+    let has_served =
+        directory.join(objects::SECRET_FILE).exists() && directory.join(node_name(0)).exists();
+    if has_served && matches!(path.try_exists(), Ok(false)) {
+        bail!(
+            "{} is missing, and a new key would not open this store's secrets and encrypted \
+             disks: restore the file, or start a new store with another --dir",
+            path.display()
+        );
+    }
+    Ok(())
+}
+
 /// `env` with the key file, which is created if need be. Without a usable one there is no key
 /// service, so that the access key can still be stored.
 fn with_keys(env: &Env, directory: &Path, is_first_node: bool) -> Env {
@@ -245,6 +261,7 @@ struct Prepared {
 /// Reads the file, or makes it with free ports. What cannot be right is refused before anything is
 /// written.
 fn prepare(directory: &Path, iscsi: Option<&str>) -> anyhow::Result<Prepared> {
+    check_key_file(directory)?;
     let path = dev_file(directory);
     let known = read_file(&path)?;
     let new = known.is_none();
@@ -673,5 +690,21 @@ mod tests {
         let again = prepare(&directory, None).unwrap();
         assert_eq!(again.file.iscsi, "127.0.0.1:33001");
         assert_eq!(again.file.rpc, first.file.rpc);
+    }
+
+    #[test]
+    fn a_store_that_has_lost_its_key_file_is_refused() {
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = temporary.path();
+        let write = |path: PathBuf| write_durably(&path, "text").unwrap();
+        std::fs::create_dir(directory.join(node_name(0))).unwrap();
+        assert!(prepare(directory, None).is_ok(), "preview 1 has no keys");
+
+        write(directory.join(objects::SECRET_FILE));
+        let refusal = prepare(directory, None).err().unwrap().to_string();
+        assert!(refusal.contains("master.keys is missing"), "{refusal}");
+
+        write(key_file(directory));
+        assert!(prepare(directory, None).is_ok());
     }
 }

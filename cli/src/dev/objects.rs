@@ -17,7 +17,7 @@ use super::{ANY_FREE_PORT, DevOptions, Endpoints, admin, node_name};
 use crate::api::Https;
 use crate::gateway::{self, GatewayOptions, Protocol, REGION_DEFAULT};
 
-const SECRET_FILE: &str = "dev-secret-key";
+pub(super) const SECRET_FILE: &str = "dev-secret-key";
 const KEY_NAME: &str = "dev";
 
 /// One of the two gateways.
