@@ -159,13 +159,13 @@ async fn status(session: &Session) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn secrets_text(secrets: &KmsSecrets) -> String {
-    match (secrets.wrapped, secrets.clear) {
+fn secrets_text(wrapped: u64, clear: u64) -> String {
+    match (wrapped, clear) {
         (0, 0) => "none".into(),
         (wrapped, 0) => format!("{wrapped} wrapped, none in the clear"),
         (wrapped, clear) => format!(
             "{wrapped} wrapped, {clear} in the clear; a proxy node with [kms] wraps them \
-             after `hedgerow cluster upgrade`"
+             when it starts, or its log says why not (an authority's key needs feature level 25)"
         ),
     }
 }
@@ -187,7 +187,7 @@ fn status_text(status: &KmsStatus, options: &ClientOptions) -> String {
         fields.push(("in use", format!("{}, for {users}", key.name)));
     }
     if let Some(secrets) = &status.secrets {
-        fields.push(("secrets", secrets_text(secrets)));
+        fields.push(("secrets", secrets_text(secrets.wrapped, secrets.clear)));
         let former = secrets.under_former_keys.iter();
         fields.extend(former.map(|name| ("needs an old key", name.clone())));
     }
@@ -251,4 +251,17 @@ fn rotated_text(rotation: &KeyRotation) -> String {
     lines.extend(rotation.previous_key.as_ref().map(kept));
     let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_in_the_clear_need_a_key_service_and_no_upgrade() {
+        let text = secrets_text(1, 2);
+        assert!(text.starts_with("1 wrapped, 2 in the clear"), "{text}");
+        assert!(text.contains("[kms] wraps them when it starts"), "{text}");
+        assert!(!text.contains("cluster upgrade"), "{text}");
+    }
 }
