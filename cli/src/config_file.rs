@@ -271,8 +271,14 @@ pub(crate) fn read_without_snitch(path: &Path) -> anyhow::Result<NodeFile> {
 }
 
 fn read_as(path: &Path, edit: fn(&mut File)) -> anyhow::Result<NodeFile> {
-    let text = std::fs::read_to_string(path)
-        .with_context(|| format!("{}: cannot be read", path.display()))?;
+    // UTF-16 is not decoded, since the server hook and the Ansible modules read this file too.
+    let text = match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => anyhow::bail!(
+            "{}: is not UTF-8: save it as UTF-8, or convert UTF-16 with `iconv -f UTF-16 -t UTF-8`",
+            path.display()
+        ),
+        text => text.with_context(|| format!("{}: cannot be read", path.display()))?,
+    };
     let absolute = std::path::absolute(path)?;
     let directory = absolute.parent().unwrap_or(&absolute);
     parse_as(&text, directory, edit).with_context(|| format!("{}", path.display()))
@@ -702,5 +708,13 @@ mod tests {
             error.starts_with("line 1 is a Markdown code fence"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn a_file_in_utf16_is_refused_with_the_cure() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        std::io::Write::write_all(&mut file, b"\xff\xfe#\0\n\0").unwrap();
+        let error = read(file.path()).unwrap_err().to_string();
+        assert!(error.contains("save it as UTF-8"), "{error}");
     }
 }
