@@ -189,8 +189,13 @@ fn trash_time(text: &str) -> Result<Duration, String> {
     if matches!(text.trim(), "0" | "0s" | "off") {
         return Ok(Duration::ZERO);
     }
-    let time = Some(duration::parse_retention(text)?).filter(|time| *time <= TRASH_TIME_MAX);
-    time.ok_or_else(|| format!("{text:?}: the trash time is at most 366 days"))
+    // A huge time saturates at a fraction of a second, for which `parse_retention` would refuse it.
+    match duration::parse(text).or_else(|_| duration::parse_retention(text))? {
+        time if time > TRASH_TIME_MAX => Err(format!(
+            "{text:?} is too long: the trash time is at most 366 days"
+        )),
+        _ => duration::parse_retention(text),
+    }
 }
 
 /// Bytes a second. Units are binary, as for sizes.
@@ -361,6 +366,7 @@ mod tests {
             ("tier-flash-limit", "99%", "between 1% and 85%"),
             ("trash-time", "6m", "6mo for months"),
             ("trash-time", "2y", "at most 366 days"),
+            ("trash-time", "99999999999y", "is too long"),
             ("rebalance", "maybe", "neither"),
             ("split-after", "0", "at least 8"),
             ("split-after", "10.5", "such as 4M"),
