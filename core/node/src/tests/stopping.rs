@@ -145,9 +145,10 @@ async fn no_single_copy_lands_on_a_node_whose_maintenance_is_granted() {
     let (cluster, machines) = start("a/1 a/1 a/1").await;
     let admin = machines[0].admin();
     let size_bytes = 16 * CONTAINER_BYTES;
-    // The request is sent after 5 ms. The writes begin around that time, or else as soon as it is
-    // answered.
-    for delay_ms in (0..=10).chain([25, 100]).map(Some).chain([None]) {
+    // The writes begin just before the request, some time after it, or as soon as it is answered.
+    let before = [1, 2, 3].map(|request_ms| (request_ms, Some(0)));
+    let after = [Some(0), Some(1), Some(5), Some(20), Some(100), None].map(|it| (0, it));
+    for (request_ms, delay_ms) in before.into_iter().chain(after) {
         let policy = json!({"replication_factor": 1, "size_bytes": size_bytes});
         let (disk, _) = create(&admin, policy).await;
         let write = async || {
@@ -162,7 +163,7 @@ async fn no_single_copy_lands_on_a_node_whose_maintenance_is_granted() {
             }
         };
         let request = async {
-            cluster.env.sleep(Duration::from_millis(5)).await;
+            cluster.env.sleep(Duration::from_millis(request_ms)).await;
             maintain(&admin, "n3").await
         };
         let is_granted = join(request, meanwhile).await.0.is_ok();
