@@ -16,14 +16,8 @@ use crate::run::expected;
 const REFUSAL: &str = "not enough space to convert the metadata";
 /// What the manual says that each group needs besides the size of its files.
 const GROUP_OVERHEAD_BYTES: u64 = 128 << 10;
-/// A node opens its pool before it looks at the metadata. Like every start, that counts the start,
-/// begins a journal session, seals the open extent segment and refreshes the node's marker.
-const WRITTEN_BY_EVERY_START: [&str; 4] = [
-    "node-1/pool-0/superblock",
-    "node-1/pool-0/journal/*",
-    "node-1/pool-0/extents/*",
-    "node-1/membership.json",
-];
+/// What it says that a node needs to open its pool.
+const OPENING_BYTES: u64 = 8 << 20;
 
 /// `start` must fail on the store in `data`, name the space needed, and leave its files alone.
 pub(crate) fn check_refusal(
@@ -45,7 +39,7 @@ pub(crate) fn check_refusal(
 
 /// The space that the conversion of the states in `pages` needs, by the manual's rule.
 fn needed_bytes(pages: &Path) -> anyhow::Result<u64> {
-    let mut bytes = 0;
+    let mut bytes = OPENING_BYTES;
     for entry in std::fs::read_dir(pages)? {
         let entry = entry?;
         if let Some((_, suffix)) = entry.file_name().to_string_lossy().split_once(".state") {
@@ -55,12 +49,12 @@ fn needed_bytes(pages: &Path) -> anyhow::Result<u64> {
     Ok(bytes)
 }
 
-/// The checksum, length and path of each file below `data` that a refused start must not change.
+/// The checksum, length and path of each file below `data`.
 fn checksums(data: &Path) -> anyhow::Result<BTreeSet<String>> {
     let mut find = Command::new("find");
     find.current_dir(data).args([".", "-type", "f"]);
-    // The test itself writes the last two.
-    for path in WRITTEN_BY_EVERY_START.iter().chain(&["dev.toml", BALLAST]) {
+    // The test itself writes these.
+    for path in ["dev.toml", BALLAST] {
         find.args(["!", "-path", &format!("./{path}")]);
     }
     let lines = expected(find.args(["-exec", "cksum", "{}", "+"]))?;

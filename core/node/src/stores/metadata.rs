@@ -4,7 +4,7 @@
 //! there; a move that fails leaves them where they were.
 
 use hedgerow_disk::superblock::SuperblockError;
-use hedgerow_disk::{Store, descriptors};
+use hedgerow_disk::{Store, SuperblockContent, descriptors};
 use hedgerow_env::{ByteCount, DiskError, Env, OpenMode, event};
 use hedgerow_protocol::Residence;
 
@@ -30,8 +30,15 @@ fn in_pool(system: &Store) -> String {
 
 /// The directory that has the files.
 pub(super) fn directory(system: &Store) -> String {
-    let named = system.superblock().content().values.remove(KEY);
-    named.map_or_else(|| in_pool(system), |it| String::from_utf8_lossy(&it).into())
+    directory_of(system.directory(), &system.superblock().content())
+}
+
+/// As [`directory`], for the first pool in `pool` whose superblock has `content`.
+pub(super) fn directory_of(pool: &str, content: &SuperblockContent) -> String {
+    match content.values.get(KEY) {
+        Some(named) => String::from_utf8_lossy(named).into(),
+        None => format!("{pool}/{NAME}"),
+    }
 }
 
 /// Whether the files take room in the first pool.

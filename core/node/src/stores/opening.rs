@@ -13,10 +13,11 @@ use hedgerow_disk::{JournalPlace, Recovery, Store, StoreError, Superblock};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{AbortOnDrop, ClusterId, Env, StoreId, event};
 use hedgerow_hblock::DiskStore;
+use hedgerow_pages::import::{Import, ImportError};
 use tokio::sync::oneshot;
 
 use super::list::Listed;
-use super::{flash, succession};
+use super::{flash, metadata, succession};
 use crate::config::NodeConfig;
 use crate::error::{self, NodeError};
 use crate::marker::{Marker, pools};
@@ -140,8 +141,9 @@ impl Opener {
                 drop(creating.take());
                 let content = Superblock::read(env, directory).await;
                 let content = content.map_err(StoreError::Superblock)?;
-                if let Some(system) = system {
-                    check_data_pool(directory, &content, system)?;
+                match system {
+                    Some(system) => check_data_pool(directory, &content, system)?,
+                    None => check_room_to_import(env, directory, &content).await?,
                 }
                 self.note_found(content.store, directory)?;
                 segment_bytes = Some(content.journal.segment_bytes);
@@ -228,6 +230,19 @@ impl Opener {
             follow_into_cluster(&store, system).await?;
         }
         Ok((store, recovery))
+    }
+}
+
+/// Refuses a first pool whose metadata there is no room to convert, before anything is written to it.
+async fn check_room_to_import(
+    env: &Env,
+    pool: &str,
+    content: &SuperblockContent,
+) -> Result<(), NodeError> {
+    match Import::check_room(env, &metadata::directory_of(pool, content)).await {
+        Err(refusal @ ImportError::NoRoom { .. }) => Err(refusal.into()),
+        // A failing drive is judged where the pool or the metadata is opened.
+        Ok(()) | Err(ImportError::Disk(_)) => Ok(()),
     }
 }
 

@@ -27,6 +27,8 @@ use crate::store::state_names::{STATE_SUFFIX, runs_path, state_owner};
 /// A row takes less room in a sorted file than in redb. This much is added for each state's roots and manifest,
 /// and for the steps in which its file grows.
 const OVERHEAD_BYTES: u64 = 128 << 10;
+/// What opening the pool may take before the import begins: the footer of its open segment, and its index.
+const OPENING_BYTES: u64 = 8 << 20;
 /// A device may fail a read or return wrong bytes once, so a state is given up only after so many attempts.
 const ATTEMPTS: u32 = 3;
 /// An import that ends sooner logs only its beginning and its end.
@@ -85,16 +87,25 @@ pub struct Import {
 }
 
 impl Import {
-    /// Finds the old states in `directory`, and checks that there is room for all of them. It changes none.
+    /// Checks that there is room to open the pool, and then to import the old states in `directory`. It only
+    /// reads the lengths of files, so it can run before the pool is opened.
+    ///
+    /// # Errors
+    /// [`ImportError`].
+    pub async fn check_room(env: &Env, directory: &str) -> Result<(), ImportError> {
+        let states = Vec::from_iter(old_states(env, directory).await?);
+        check_room_for(env, directory, &states, OPENING_BYTES).await
+    }
+
+    /// Finds the old states in `directory`, and checks that there is still room for all of them. It changes none.
     ///
     /// # Errors
     /// [`ImportError`].
     pub async fn plan(env: &Env, directory: &str) -> Result<Self, ImportError> {
-        let (mut due, mut finished, mut needed_bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut due, mut finished) = (Vec::new(), Vec::new());
         for path in old_states(env, directory).await? {
             let runs = runs_path(&path);
-            let copied_bytes = length_of(env, &runs).await?;
-            let has_root = match copied_bytes {
+            let has_root = match length_of(env, &runs).await? {
                 None => false,
                 Some(_) => match SortedFile::open(env, &runs, sorted_config(0)).await {
                     Ok(file) => file.is_some(),
@@ -103,32 +114,15 @@ impl Import {
                 },
             };
             // The other files outlive the pages only if their removal was interrupted.
-            if has_root || length_of(env, &path).await?.is_none() {
-                finished.push(path);
-                continue;
+            match has_root || length_of(env, &path).await?.is_none() {
+                true => finished.push(path),
+                false => due.push(path),
             }
-            let mut bytes = OVERHEAD_BYTES;
-            for file in file_paths(&path) {
-                bytes += length_of(env, &file).await?.unwrap_or(0);
-            }
-            // The new copy takes the place of an unfinished one.
-            needed_bytes += bytes.saturating_sub(copied_bytes.unwrap_or(0));
-            due.push(path);
         }
-        let directory = directory.to_owned();
-        if needed_bytes > 0
-            && let free_bytes = env.disk().free_bytes(&directory).await?
-            && free_bytes < needed_bytes
-        {
-            return Err(ImportError::NoRoom {
-                directory,
-                free_bytes,
-                needed_bytes,
-            });
-        }
+        check_room_for(env, directory, &due, 0).await?;
         Ok(Self {
             env: env.clone(),
-            directory,
+            directory: directory.to_owned(),
             due,
             finished,
         })
@@ -196,6 +190,40 @@ impl Import {
             }
         }
         descriptors::sync_directory(&self.env, &self.directory).await
+    }
+}
+
+/// Refuses unless `directory` has room for copies of `states` and, if they need any, for `more_bytes`.
+async fn check_room_for(
+    env: &Env,
+    directory: &str,
+    states: &[String],
+    more_bytes: u64,
+) -> Result<(), ImportError> {
+    let mut copies_bytes = 0;
+    for path in states {
+        if length_of(env, path).await?.is_none() {
+            continue;
+        }
+        let mut bytes = OVERHEAD_BYTES;
+        for file in file_paths(path) {
+            bytes += length_of(env, &file).await?.unwrap_or(0);
+        }
+        // The new copy takes the place of an unfinished one.
+        let copied_bytes = length_of(env, &runs_path(path)).await?;
+        copies_bytes += bytes.saturating_sub(copied_bytes.unwrap_or(0));
+    }
+    if copies_bytes == 0 {
+        return Ok(());
+    }
+    let needed_bytes = copies_bytes + more_bytes;
+    match env.disk().free_bytes(directory).await? {
+        free_bytes if free_bytes < needed_bytes => Err(ImportError::NoRoom {
+            directory: directory.to_owned(),
+            free_bytes,
+            needed_bytes,
+        }),
+        _ => Ok(()),
     }
 }
 
