@@ -8,8 +8,8 @@
 //! Does not: touch the state's file outside [`Env::blocking`].
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use futures_util::{Stream, StreamExt};
 use hedgerow_env::mutants::{Mutant, active};
@@ -18,7 +18,9 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapsh
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
 use super::archive::Archive;
+use super::replay::Replay;
 use super::steps;
+use super::storage::Log;
 use crate::raft_types::{Entry, LogId, Outcomes, SnapshotMeta, StoredMembership, Types};
 use crate::state::{Machine, StateError};
 use crate::store::staging::{Staged, Staging};
@@ -56,6 +58,8 @@ pub(crate) struct StateHandle {
     machine: Arc<dyn Machine>,
     /// A task commits in the background.
     is_committing: Arc<AtomicBool>,
+    /// Where [`Replay`] reads the entries to apply.
+    log: Weak<Log>,
 }
 
 impl StateHandle {
@@ -78,6 +82,15 @@ impl StateHandle {
             staging: Arc::default(),
             archive: Arc::default(),
             machine,
+            log: Weak::new(),
+        }
+    }
+
+    /// This state as openraft's state machine for the entries of `log`.
+    pub(crate) fn applying(&self, log: &Arc<Log>) -> Self {
+        Self {
+            log: Arc::downgrade(log),
+            ..self.clone()
         }
     }
 
@@ -241,8 +254,10 @@ impl RaftStateMachine<Types> for StateHandle {
         let mut pending = Vec::new();
         let mut responders = Vec::new();
         let mut bytes = 0;
+        let mut replay = Replay::new(self.log.clone());
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
+            let entry = replay.resolve(entry).await?;
             bytes += bytes_of(&entry);
             pending.push(entry);
             responders.push(responder);

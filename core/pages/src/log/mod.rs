@@ -13,6 +13,7 @@ pub(crate) mod machine;
 pub(crate) mod record;
 pub(crate) mod recovery;
 mod refill;
+mod replay;
 pub(crate) mod spool;
 pub(crate) mod steps;
 pub(crate) mod storage;

@@ -32,7 +32,7 @@ use super::core::{Carried, Found, LogCore, Placed};
 use super::durability_audit::Promises;
 use super::machine::StateHandle;
 use super::record::{Body, Kind};
-use super::steps;
+use super::{replay, steps};
 use crate::raft_types::{Entry, LeaderId, LogId, Types, Vote};
 
 /// Appends that wait for durability at once; beyond it the next append waits. The journal's own
@@ -477,6 +477,12 @@ impl Log {
         }
         entries
     }
+
+    /// The first entries of `from..to`, up to [`READ_BYTES_MAX`]. A failed read stops the node.
+    pub(super) async fn read_step(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
+        let bytes_max = Knob::LogReadBytes.of(READ_BYTES_MAX);
+        self.read_or_halt(from, to, bytes_max).await
+    }
 }
 
 impl RaftLogReader<Types> for LogHandle {
@@ -493,35 +499,19 @@ impl RaftLogReader<Types> for LogHandle {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.0
-            .read_or_halt(start, end, Knob::LogReadBytes.of(READ_BYTES_MAX))
-            .await
+        self.0.read_step(start, end).await
     }
 
-    /// In steps of [`READ_BYTES_MAX`], which bound each read of the journal. openraft collects the whole range
-    /// before it applies any of it.
+    /// Only the state machine reads this stream, which has [placeholders](replay) after its first step.
     async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + Send
     where
         R: RangeBounds<u64> + Clone + Debug + Send,
     {
         let (from, to) = bounds(&range);
-        let log = Arc::clone(&self.0);
-        let steps = stream::unfold(Some((log, from, to)), |place| async move {
-            let (log, from, to) = place?;
-            match log
-                .read_or_halt(from, to, Knob::LogReadBytes.of(READ_BYTES_MAX))
-                .await
-            {
-                Ok(entries) => {
-                    let next = entries.last()?.log_id.index + 1;
-                    let step: Vec<io::Result<Entry>> = entries.into_iter().map(Ok).collect();
-                    Some((step, (next < to).then_some((log, next, to))))
-                }
-                Err(error) => Some((vec![Err(error)], None)),
-            }
-        });
-        let flat = futures_util::StreamExt::flat_map(steps, stream::iter);
-        Box::pin(flat) as futures_util::stream::BoxStream<'static, io::Result<Entry>>
+        stream::iter(match replay::outline(&self.0, from, to).await {
+            Ok(entries) => entries.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error)],
+        })
     }
 
     async fn leader_bounded_stream<R>(

@@ -115,7 +115,7 @@ impl HostState {
         };
         ReplicaLife::leave(&self.env, group, me.member, log.promises());
         let storage = LogHandle(Arc::clone(&log));
-        let (id, config, machine) = (me.member, Arc::new(config), state.clone());
+        let (id, config, machine) = (me.member, Arc::new(config), state.applying(&log));
         let clients = network.clone();
         let starting = async move { Raft::new(id, config, clients, storage, machine).await };
         // openraft finds its node in the task; whoever polls this may be no task of the node.

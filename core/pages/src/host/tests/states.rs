@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hedgerow_disk::testing::World;
 use hedgerow_disk::{Store, StoreConfig};
 use hedgerow_env::{Env, HaltReason, MemoryShare, Random, ReplicaNumber, Tuning};
 use openraft::EntryPayload;
-use openraft::storage::{IOFlushed, RaftLogStorage as _};
+use openraft::storage::{
+    IOFlushed, RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _,
+};
 
 use super::world::{Cluster, GROUP, Registers};
 use crate::log::core::LogCore;
-use crate::log::machine::StateHandle;
-use crate::log::storage::{Log, LogHandle};
+use crate::log::machine::{StateHandle, bytes_of};
+use crate::log::storage::{Log, LogHandle, READ_BYTES_MAX};
 use crate::raft::state_files::open_runs;
 use crate::raft_types::{Batch, Entry, LogId, SnapshotMeta};
 use crate::state::{MemoryState, Pair};
@@ -545,5 +548,46 @@ fn the_log_is_truncated_while_a_sealed_snapshot_waits() {
         log.truncate_after(Some(log_id(1))).await.unwrap();
         let left = log.get_log_state().await.unwrap();
         assert_eq!(left.last_log_id, Some(log_id(1)));
+    });
+}
+
+/// openraft collects a committed range, and then hands it to the state machine.
+#[test]
+fn a_long_replay_is_read_in_steps_and_applies_every_entry() {
+    const VALUE_BYTES: usize = 8 << 10;
+    let world = World::new(1);
+    let env = world.env();
+    world.run(async move {
+        let mut config = StoreConfig::small();
+        config.journal.segment_bytes = 1 << 20;
+        let (pool, _) = Store::open(&env, "pool", config).await.unwrap();
+        let store = open(&env).await.unwrap();
+        let state = StateHandle::new(env.clone(), GROUP, store, Arc::new(Registers));
+        let (journal, core) = (pool.journal().clone(), LogCore::new(CACHE));
+        let log = Log::start(&env, journal, GROUP, ReplicaNumber(1), core, None, 0);
+        let row = |index: u64| (format!("key{index:04}"), format!("{index:VALUE_BYTES$}"));
+        let large = |index| {
+            let (key, value) = row(index);
+            Entry {
+                log_id: log_id(index),
+                payload: EntryPayload::Normal(Batch(format!("{key}={value}").into())),
+            }
+        };
+        let committed = u64::try_from(3 * READ_BYTES_MAX / VALUE_BYTES).unwrap();
+        let mut storage = LogHandle(Arc::clone(&log));
+        let appending = storage.append((0..committed + 2).map(large), IOFlushed::noop());
+        appending.await.unwrap();
+        log.settled().await.unwrap();
+
+        let range = storage.entries_stream(0..committed).await;
+        let collected: Vec<Entry> = range.try_collect().await.unwrap();
+        let held_bytes: usize = collected.iter().map(bytes_of).sum();
+        assert!(held_bytes <= READ_BYTES_MAX + CACHE, "{held_bytes}");
+        let entries = stream::iter(collected).map(|entry| Ok((entry, None)));
+        state.applying(&log).apply(entries).await.unwrap();
+        let rows = (0..committed).map(row);
+        let rows = Vec::from_iter(rows.map(|(key, value)| (key.into_bytes(), value.into_bytes())));
+        let found = state.blocking(contents).await;
+        assert!(found == (committed - 1, rows), "applied up to {}", found.0);
     });
 }
