@@ -405,6 +405,11 @@ impl Node {
         inner.conditions.start(recoveries);
         running.start_pair();
         inner.drives.begin().await;
+        if inner.conditions.has_untried_keys() {
+            // Otherwise its first status would call a node without the master key healthy.
+            inner.admin_state.wait_for("trying its key service");
+            inner.conditions.until_keys_tried().await;
+        }
         let admin = Arc::new(AdminService::new(parts));
         inner.admin_state.open(Arc::clone(&admin));
         if inner.stores.has_taken_over() {

@@ -4,13 +4,14 @@
 //! its cost does not grow with the number of disks, and every check tries the current master key.
 //!
 //! Invariants: a page that fails is checked again until it passes; a root that does not answer
-//! changes no verdict.
+//! changes no verdict; only a key service that has passed a check since the start is given time to
+//! come back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::{Instant, KeyError, event};
+use hedgerow_env::{Env, Instant, KeyError, event};
 use hedgerow_protocol::{Condition, ConditionCause, KeyPage, KeyRingId};
 use hedgerow_proxy::{KeyRings, SecretKeys};
 
@@ -20,20 +21,25 @@ use super::{Conditions, locked};
 const CHECK_PERIOD: Duration = Duration::from_secs(15);
 /// Pause after any other.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// A key service may be away this long, for a restart of its own. A missing or wrong key is
-/// reported as soon as a second check confirms it.
+/// A key service may be away this long, for a restart of its own. A missing or wrong key, or an
+/// unreadable key file, is reported as soon as a second check confirms it.
 const OUTAGE_PATIENCE: Duration = Duration::from_secs(10);
+/// A start waits this long for the first check: for a slow root, and a key service that times out.
+pub(super) const FIRST_CHECK_WAIT: Duration = Duration::from_secs(10);
 
 /// Why a check failed.
 struct Failure {
     error: KeyError,
     /// It concerns the current master key, and not one that a rotation has left some disks under.
     is_current: bool,
+    /// It may end without an operator.
+    is_outage: bool,
 }
 
 /// The checks that have failed since the last that passed.
 #[derive(Default)]
 pub(super) struct KeyWatch {
+    has_passed: bool,
     since: Option<Instant>,
     /// The newest failure, and for how long checks had failed then; `None` while it may pass.
     reported: Option<(Failure, Duration)>,
@@ -44,12 +50,13 @@ impl KeyWatch {
     fn checked(&mut self, result: Result<(), Failure>, now: Instant) -> bool {
         let was_reported = self.reported.is_some();
         match result {
-            Ok(()) => *self = Self::default(),
+            Ok(()) => (self.has_passed, self.since, self.reported) = (true, None, None),
             Err(failure) => {
                 let lasted = now.since(*self.since.get_or_insert(now));
-                let patience = match failure.error {
-                    KeyError::Unavailable(_) => OUTAGE_PATIENCE,
-                    _ => RETRY_PAUSE,
+                let patience = match (self.has_passed, failure.is_outage) {
+                    (false, _) => Duration::ZERO,
+                    (true, false) => RETRY_PAUSE,
+                    (true, true) => OUTAGE_PATIENCE,
                 };
                 if was_reported || lasted >= patience {
                     self.reported = Some((failure, lasted));
@@ -57,6 +64,11 @@ impl KeyWatch {
             }
         }
         was_reported != self.reported.is_some()
+    }
+
+    /// Whether any check has ended since the start.
+    pub(super) const fn has_verdict(&self) -> bool {
+        self.has_passed || self.reported.is_some()
     }
 
     pub(super) fn condition(&self, node: &str) -> Option<Condition> {
@@ -88,12 +100,13 @@ pub(super) async fn watch(conditions: Arc<Conditions>) {
                 // Only a proxy unwraps a disk's keys.
                 page.rings.clear();
             }
-            let result = check(&rings, &page).await;
+            let result = check(env, &rings, &page).await;
             let error = result.as_ref().err().map(|failure| failure.error.clone());
             if error.is_none() {
                 (after, pause) = (page.next.unwrap_or_default(), CHECK_PERIOD);
             }
             let has_changed = locked(&conditions.keys).checked(result, env.now());
+            conditions.keys_checked.notify_one();
             match error {
                 _ if !has_changed => {}
                 Some(error) => event!(env, Warn, "keys", "keys cannot be unwrapped: {error}"),
@@ -104,7 +117,7 @@ pub(super) async fn watch(conditions: Arc<Conditions>) {
     }
 }
 
-async fn check(rings: &KeyRings, page: &KeyPage) -> Result<(), Failure> {
+async fn check(env: &Env, rings: &KeyRings, page: &KeyPage) -> Result<(), Failure> {
     let Some(current) = page.master.as_deref() else {
         return Ok(());
     };
@@ -112,43 +125,83 @@ async fn check(rings: &KeyRings, page: &KeyPage) -> Result<(), Failure> {
     for ring in &page.rings {
         samples.extend(ring.master().map(|master| (master, ring)));
     }
-    let failure = |is_current| move |error| Failure { error, is_current };
     let checked = match samples.remove(current) {
         Some(ring) => rings.try_unwrap(ring).await,
         None => rings.check(current).await,
     };
-    checked.map_err(failure(true))?;
+    if let Err(error) = checked {
+        return Err(failure(env, error, true).await);
+    }
     for ring in samples.into_values() {
-        rings.try_unwrap(ring).await.map_err(failure(false))?;
+        if let Err(error) = rings.try_unwrap(ring).await {
+            return Err(failure(env, error, false).await);
+        }
     }
     Ok(())
+}
+
+async fn failure(env: &Env, error: KeyError, is_current: bool) -> Failure {
+    let is_outage = matches!(error, KeyError::Unavailable(_)) && !has_bad_key_file(env).await;
+    Failure {
+        error,
+        is_current,
+        is_outage,
+    }
+}
+
+/// A key file that is missing, malformed or open to other users gives the same error as a server that
+/// is away, but only an operator can repair it.
+async fn has_bad_key_file(env: &Env) -> bool {
+    let Ok(service) = env.key_service() else {
+        return false;
+    };
+    let read = env.timeout(RETRY_PAUSE, service.key_file()).await;
+    matches!(read, Ok(Err(_)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Each step is a second, the error of its check, and whether a condition is reported after it.
+    fn check_steps(steps: &[(u64, Option<KeyError>, bool)]) {
+        let mut watch = KeyWatch::default();
+        assert!(!watch.has_verdict());
+        for (second, error, is_reported) in steps.iter().cloned() {
+            let failure = error.map(|error| Failure {
+                is_outage: matches!(error, KeyError::Unavailable(_)),
+                is_current: true,
+                error,
+            });
+            let now = Instant::default() + Duration::from_secs(second);
+            watch.checked(failure.map_or(Ok(()), Err), now);
+            assert_eq!(watch.condition("n1").is_some(), is_reported, "{second}");
+            assert!(watch.has_verdict());
+        }
+    }
+
     #[test]
     fn an_outage_is_given_more_time_than_a_wrong_key_and_one_success_ends_both() {
         let away = || Some(KeyError::Unavailable("refused".into()));
         let wrong = || Some(KeyError::WrongKey("v1".into()));
-        let mut watch = KeyWatch::default();
-        for (second, error, is_reported) in [
-            (0, away(), false),
-            (8, away(), false),
-            (10, None, false),
-            (25, away(), false),
-            (35, away(), true),
-            (37, None, false),
-            (52, wrong(), false),
-            (54, wrong(), true),
-            (56, away(), true),
-            (58, None, false),
-        ] {
-            let is_current = true;
-            let result = error.map_or(Ok(()), |error| Err(Failure { error, is_current }));
-            watch.checked(result, Instant::default() + Duration::from_secs(second));
-            assert_eq!(watch.condition("n1").is_some(), is_reported, "{second}");
-        }
+        check_steps(&[
+            (0, None, false),
+            (15, away(), false),
+            (23, away(), false),
+            (25, None, false),
+            (40, away(), false),
+            (50, away(), true),
+            (52, None, false),
+            (67, wrong(), false),
+            (69, wrong(), true),
+            (71, away(), true),
+            (73, None, false),
+        ]);
+    }
+
+    #[test]
+    fn a_key_service_that_has_never_worked_is_given_no_time() {
+        let away = || Some(KeyError::Unavailable("refused".into()));
+        check_steps(&[(0, away(), true), (2, None, false), (17, away(), false)]);
     }
 }

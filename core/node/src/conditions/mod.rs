@@ -21,6 +21,7 @@ use hedgerow_protocol::{
     NodeConditions, NodeDrives, NodeRecord, Roles,
 };
 use hedgerow_proxy::Stalls;
+use tokio::sync::Notify;
 
 use crate::drive_watch;
 use crate::objects::Objects;
@@ -42,6 +43,8 @@ pub(crate) struct Conditions {
     data_directory: Mutex<Option<data_directory::DirectorySpace>>,
     drives: Mutex<drives::Survey>,
     keys: Mutex<KeyWatch>,
+    /// A check of the key service has ended.
+    keys_checked: Notify,
     lag: Mutex<LagWatch>,
     /// Those of buckets whose key is lost. Only the root's leader looks for them.
     buckets: Mutex<Vec<Condition>>,
@@ -69,6 +72,7 @@ impl Conditions {
             data_directory: Mutex::default(),
             drives: Mutex::default(),
             keys: Mutex::default(),
+            keys_checked: Notify::new(),
             lag: Mutex::default(),
             buckets: Mutex::default(),
             silent_peers: Mutex::default(),
@@ -87,6 +91,17 @@ impl Conditions {
         env.spawn("lag-watch", Arc::clone(self).sample());
         let watching = data_directory::watch(Arc::clone(self));
         env.spawn("data-directory-watch", watching);
+    }
+
+    /// Whether the node has a key service whose first check has not ended.
+    pub(crate) fn has_untried_keys(&self) -> bool {
+        self.running.env().key_service().is_ok() && !locked(&self.keys).has_verdict()
+    }
+
+    /// Returns once the first check of the key service has ended, or has taken too long.
+    pub(crate) async fn until_keys_tried(&self) {
+        let (env, checked) = (self.running.env(), self.keys_checked.notified());
+        env.timeout(keys::FIRST_CHECK_WAIT, checked).await.ok();
     }
 
     async fn sample(self: Arc<Self>) {
@@ -153,6 +168,7 @@ impl Conditions {
         unready.extend(cut_off.map(|peer| peer.name.clone()));
         let is_starting = record.roles.contains(Roles::HBLOCK) && running.hblock().is_none();
         if is_starting
+            || self.has_untried_keys()
             || readiness::lacks_replica(record.node, &groups.directory().table(), &replicas)
         {
             unready.push(name.to_owned());

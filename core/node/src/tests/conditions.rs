@@ -148,6 +148,33 @@ async fn a_failing_key_service_shows_before_any_host_has_tried() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_starts_without_the_master_key_says_so_in_its_first_status() {
+    let (mut cluster, service) = (Cluster::empty(), Arc::new(Service::default()));
+    cluster.roles = Roles::PAGES.with(Roles::HBLOCK);
+    let (mut cluster, [store, _second, _third]) = cluster.with_three().await;
+    (cluster.roles, cluster.key_service) = (Roles::PROXY, Some(Arc::clone(&service) as _));
+    let mut front = cluster.add(4).await;
+    let secret = json!({"name": "secret", "encryption": "aes-256-gcm"});
+    create(&front, secret).await;
+    for is_silent in [false, true] {
+        let drive = cluster.kill(4, front);
+        service.set_faults(is_silent, !is_silent);
+        front = cluster.try_start(4, drive).await.unwrap();
+        if is_silent {
+            cluster.env.sleep(SECOND).await;
+            let status = store.admin().status().await.unwrap();
+            assert_eq!(status.catching_up, ["n4"], "a roll waits for the check");
+        }
+        while front.node.waits_for().is_some() {
+            cluster.env.sleep(SECOND / 100).await;
+        }
+        let status = front.admin().status().await.unwrap();
+        assert_eq!(found(&status), [("key_unavailable:n4", Severity::Critical)]);
+        assert_eq!(status.health, Health::Critical);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_recovery_that_waits_shows_while_no_host_has_the_disk() {
     let (mut cluster, mut machines) = (Cluster::empty(), Vec::new());
     for number in 1..=7 {

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hedgerow_admin::{
-    AdminClient, AdminError, Alert, AlertKind, ErrorCode, KmsNodeState, KmsStatus, RotationSpec,
+    AdminClient, AdminError, Alert, AlertKind, ErrorCode, Health, KmsNodeState, KmsStatus,
+    RotationSpec,
 };
 use hedgerow_env::{BoxFuture, KeyError, KeyService, Secret};
 use hedgerow_iscsi::initiator::{ConnectError, InitiatorConfig, InitiatorSession, SessionError};
@@ -38,9 +39,14 @@ struct Service(Mutex<Behaviour>);
 #[derive(Default)]
 struct Behaviour {
     is_down: bool,
+    lacks_key_file: bool,
     has_wrong_keys: bool,
     lost: Option<&'static str>,
     calls: usize,
+}
+
+fn missing_key_file() -> KeyError {
+    KeyError::Unavailable("key file master.key: No such file or directory".into())
 }
 
 impl Service {
@@ -53,6 +59,9 @@ impl Service {
             it.calls += 1;
             if it.is_down {
                 return Err(KeyError::Unavailable("connection refused".into()));
+            }
+            if it.lacks_key_file {
+                return Err(missing_key_file());
             }
             if it.lost == Some(master) {
                 return Err(KeyError::UnknownKey(master.into()));
@@ -73,7 +82,12 @@ impl KeyService for Service {
     }
 
     fn key_file(&self) -> BoxFuture<'_, Result<Option<Secret>, KeyError>> {
-        Box::pin(async { Ok(Some(Secret::new(b"keys".to_vec()))) })
+        Box::pin(async {
+            match self.with(|it| it.lacks_key_file) {
+                true => Err(missing_key_file()),
+                false => Ok(Some(Secret::new(b"keys".to_vec()))),
+            }
+        })
     }
 
     fn next_key<'a>(&'a self, current: &'a str) -> BoxFuture<'a, Result<String, KeyError>> {
@@ -321,6 +335,25 @@ async fn without_the_key_service_a_node_goes_on_or_has_its_clients_retry() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_key_file_that_goes_missing_is_reported_sooner_than_an_outage() {
+    let (cluster, _stores, front, service) = stage().await;
+    let spec = form(json!({"name": "db", "size_bytes": 1 << 30, "encryption": "aes-256-gcm"}));
+    front.admin().provision_disk(spec, None).await.unwrap();
+    cluster.env.sleep(A_WHILE).await;
+    for (is_outage, expected) in [(true, Health::Ok), (false, Health::Critical)] {
+        service.with(|it| (it.is_down, it.lacks_key_file) = (is_outage, !is_outage));
+        let calls = service.with(|it| it.calls);
+        while service.with(|it| it.calls) == calls {
+            cluster.env.sleep(Duration::from_millis(100)).await;
+        }
+        cluster.env.sleep(Duration::from_secs(3)).await;
+        assert_eq!(front.admin().status().await.unwrap().health, expected);
+        service.with(|it| (it.is_down, it.lacks_key_file) = (false, false));
+        cluster.env.sleep(A_WHILE).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rotation_frees_the_old_master_key_and_secrets_of_a_lost_one_can_be_replaced() {
     let (cluster, _stores, front, service) = stage().await;
     let id = store_all(&front).await;
@@ -376,7 +409,7 @@ async fn a_bucket_whose_master_key_is_lost_is_named_until_that_returns() {
     let found = admin.status().await.unwrap();
     let subjects = Vec::from_iter(found.alerts.iter().map(|it| (it.kind, &*it.subject)));
     assert_eq!(subjects, [(AlertKind::KeyUnavailable, "photos")]);
-    assert_eq!(found.health, hedgerow_admin::Health::Degraded);
+    assert_eq!(found.health, Health::Degraded);
     let stranded = status(&front).await.secrets.unwrap().under_former_keys;
     assert!(
         matches!(&stranded[..], [one] if one.contains("bucket photos")),
@@ -475,7 +508,7 @@ async fn an_existing_nvme_secret_is_wrapped_once_a_node_has_a_key_service() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_nvme_controller_secret_is_replaced_only_with_the_host_secret() {
+async fn an_nvme_controller_secret_is_set_only_with_a_new_host_secret() {
     let key = |byte| json!(hedgerow_protocol::NvmeKey::untransformed([byte; 32]).to_text());
     let both = |host, own| json!({"nvme_secret": key(host), "nvme_controller_secret": key(own)});
     let alone = |own| json!({"nvme_controller_secret": key(own)});
@@ -486,9 +519,8 @@ async fn an_nvme_controller_secret_is_replaced_only_with_the_host_secret() {
         }
         let front = cluster.add(4).await;
         let admin = front.admin();
-        let spec = json!({"name": "db", "size_bytes": 1 << 20, "access": {"nvme_secret": key(1)}});
+        let spec = json!({"name": "db", "size_bytes": 1 << 20, "access": both(1, 2)});
         admin.provision_disk(form(spec), None).await.unwrap();
-        set_access(&admin, alone(2)).await.unwrap();
         assert_eq!(counts(&front).await.0 > 0, is_wrapped);
         for access in [alone(3), both(1, 3)] {
             let refusal = set_access(&admin, access).await.unwrap_err().message;
@@ -501,6 +533,10 @@ async fn an_nvme_controller_secret_is_replaced_only_with_the_host_secret() {
         for access in [both(1, 2), both(4, 3), host, none] {
             set_access(&admin, access).await.unwrap();
         }
+        // Hosts may still expect the secret that was removed.
+        let refusal = set_access(&admin, alone(6)).await.unwrap_err().message;
+        assert!(refusal.contains("needs a new host secret"), "{refusal}");
+        set_access(&admin, both(7, 6)).await.unwrap();
     }
 }
 

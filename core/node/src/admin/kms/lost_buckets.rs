@@ -40,7 +40,6 @@ impl Kms {
         Box::pin(async move {
             let mut known = BucketKeyCache::default();
             loop {
-                self.env.sleep(PERIOD).await;
                 let leads = root().is_some_and(|replica| replica.leadership().is_leader);
                 let found = match leads {
                     true => self.buckets_without_key(&mut known).await,
@@ -49,6 +48,7 @@ impl Kms {
                 if let Ok(found) = found {
                     conditions.set_lost_bucket_keys(found);
                 }
+                self.env.sleep(PERIOD).await;
             }
         })
     }
