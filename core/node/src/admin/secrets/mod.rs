@@ -116,6 +116,7 @@ impl Secrets {
     /// Refuses another NVMe controller secret beside the same host secret. A host that expects
     /// the former one would pass its own proof, reject the controller's, and give its paths up for
     /// good. A host with another host secret is refused before that, and keeps reconnecting.
+    /// A disk without a controller secret is no exception: hosts may expect one that was removed.
     pub(super) fn check_nvme_change(
         &self,
         former: &AccessRules,
@@ -128,12 +129,12 @@ impl Secrets {
             self.secret_keys.unwrap_held(&mut before);
             self.secret_keys.unwrap_held(&mut after);
         }
-        let controllers = (before.nvme_controller_secret).zip(after.nvme_controller_secret);
-        let is_replaced = controllers.is_some_and(|(old, new)| old != new);
-        match is_replaced && before.nvme_secret == after.nvme_secret {
+        let is_new = after.nvme_controller_secret.is_some()
+            && after.nvme_controller_secret != before.nvme_controller_secret;
+        match is_new && before.nvme_secret == after.nvme_secret {
             true => Err(AdminError::invalid(
                 "a new NVMe controller secret needs a new host secret in the same change: \
-                 otherwise hosts that expect the former one give up their paths for good",
+                 otherwise hosts that expect a former one give up their paths for good",
             )),
             false => Ok(()),
         }
