@@ -105,6 +105,19 @@ fn compose(
         .body(body)?)
 }
 
+/// Whether rustls has read a greeting in plain text.
+fn is_plain_greeting(error: &dyn std::error::Error) -> bool {
+    let io = error
+        .source()
+        .and_then(|it| it.downcast_ref::<std::io::Error>());
+    matches!(
+        io.and_then(|io| io.get_ref()?.downcast_ref()),
+        Some(rustls::Error::InvalidMessage(
+            rustls::InvalidMessage::InvalidContentType
+        ))
+    )
+}
+
 /// Returns a connection that is secured and logged in as `settings` say.
 async fn connect(env: &Env, settings: &MailSettings) -> Result<AsyncSmtpConnection, Error> {
     let server: Authority = settings.server.parse()?;
@@ -123,13 +136,12 @@ async fn connect(env: &Env, settings: &MailSettings) -> Result<AsyncSmtpConnecti
     };
     let address = (host, server.port_u16().unwrap_or(port));
     let connecting = AsyncSmtpConnection::connect_tokio1(address, None, &hello, implicit_tls, None);
-    let mut smtp = connecting.await.map_err(|error| match error.to_string() {
-        // rustls has read a greeting in plain text.
-        text if text.contains("InvalidContentType") => {
-            format!("the server does not begin with TLS. {SECURITY_HINT}")
-        }
-        text => text,
-    })?;
+    let mut smtp = connecting
+        .await
+        .map_err(|error| match is_plain_greeting(&error) {
+            true => format!("the server does not begin with TLS. {SECURITY_HINT}"),
+            false => error.to_string(),
+        })?;
     if let Some(tls) = start_tls {
         smtp.starttls(tls, &hello).await?;
     }
@@ -320,6 +332,30 @@ mod tests {
             text.starts_with("the server refused late@x.test: "),
             "{text}"
         );
+    }
+
+    /// The error of a mail with this `security`, if the server sends `greeting` in plain text.
+    async fn failure(security: &str, greeting: &str) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = listener.local_addr().unwrap();
+        let url = WebhookUrl(format!("{security}://{server}?from=a@x.test&to=b@x.test"));
+        let env = MemoryNetwork::new(1).env();
+        let message = Message::new("c1", "n1", None, WallTime(0), &[], &[]);
+        let greet = async {
+            let mut stream = listener.accept().await.unwrap().0;
+            stream.write_all(greeting.as_bytes()).await.unwrap();
+            stream
+        };
+        let sent = futures_util::future::join(send(&env, &url, None, &message), greet).await;
+        sent.0.err().unwrap()
+    }
+
+    #[tokio::test]
+    async fn only_a_failed_handshake_says_that_the_server_lacks_tls() {
+        let plain = failure("smtps", "220 mail.test\r\n").await;
+        assert!(plain.contains("does not begin with TLS"), "{plain}");
+        let refused = failure("smtp", "554 InvalidContentType\r\n").await;
+        assert!(refused.contains("554"), "{refused}");
     }
 
     #[test]

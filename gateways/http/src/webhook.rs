@@ -12,6 +12,7 @@ use hedgerow_env::{BoxFuture, Env, Instant};
 use hedgerow_protocol::Webhook;
 use http_body_util::Full;
 use hyper::{Request, StatusCode, Uri, header};
+use rustls::CertificateError;
 use tokio::sync::Semaphore;
 
 use crate::client::{Connection, HttpClient, HttpError, Transport};
@@ -136,12 +137,16 @@ impl WebhookClient {
 
 /// rustls has no sentence for the certificate that `openssl req -x509` makes by default.
 fn explained(error: &HttpError) -> String {
-    match error.to_string() {
-        text if text.contains("CaUsedAsEndEntity") => "TLS: its certificate is marked as an \
-            authority's: give it one with basicConstraints=CA:FALSE"
-            .into(),
-        text => text,
+    if let HttpError::Tls(io) = error
+        && let Some(rustls::Error::InvalidCertificate(CertificateError::Other(other))) =
+            io.get_ref().and_then(|it| it.downcast_ref())
+        && let Some(webpki::Error::CaUsedAsEndEntity) = other.0.downcast_ref()
+    {
+        let text = "TLS: its certificate is marked as an authority's: give it one with \
+                    basicConstraints=CA:FALSE";
+        return text.into();
     }
+    error.to_string()
 }
 
 /// Runs while there is a server.
@@ -173,4 +178,19 @@ fn request(uri: &Uri, to: &Webhook, message: Bytes) -> Result<Request<Full<Bytes
         request = request.header(header::AUTHORIZATION, &value.0);
     }
     (request.body(Full::new(message))).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_authority_s_certificate_gets_the_advice() {
+        let cause = rustls::OtherError(Arc::new(webpki::Error::CaUsedAsEndEntity));
+        let refusal = rustls::Error::from(CertificateError::Other(cause));
+        let text = refusal.to_string();
+        let said = |io| explained(&HttpError::Tls(io));
+        assert!(said(std::io::Error::other(refusal)).contains("CA:FALSE"));
+        assert!(!said(std::io::Error::other(text)).contains("CA:FALSE"));
+    }
 }

@@ -29,8 +29,11 @@ my $PAGE_ITEMS      = 500;
 
 my %TRANSIENT = map { $_ => 1 }
     qw(changed in_progress timeout too_many_connections too_many_downloads too_many_uploads);
-my $UNTRUSTED = qr/(?:certificate|hostname) verif\w+ failed/;
-my $JSON      = JSON->new->utf8->canonical;
+my $JSON = JSON->new->utf8->canonical;
+
+# HTTP::Tiny reports a failed handshake only as a text.
+my $UNKNOWN_ISSUER = qr/certificate verify failed/;
+my $UNTRUSTED      = qr/$UNKNOWN_ISSUER|hostname verif\w+ failed/;
 
 # For each list of URLs, the URL that answered last in this process.
 my %preferred;
@@ -136,7 +139,7 @@ sub ask ($self, $method, $path, %options) {
         last if $options{once} || $is_hopeless || !$self->pause;
     }
     my $detail = join('; ', map { "$_: $failures{$_}" } sort keys %failures) || 'out of time';
-    $detail .= '; check hedgerow-ca-file'      if $detail =~ /certificate verify failed/;
+    $detail .= '; check hedgerow-ca-file'      if $detail =~ $UNKNOWN_ISSUER;
     $detail .= '; the change may still happen' if $method ne 'GET';
     return { code => 'unreachable', detail => "no node can answer: $detail" };
 }
