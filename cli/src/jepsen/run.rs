@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use hedgerow_env::{BoxFuture, Env, Level, Random, Seeds as _, WallTime};
 use hedgerow_jepsen::history::{History, Value};
 use hedgerow_jepsen::report;
-use hedgerow_jepsen::run::{FaultRecord, INTERRUPTED, NEMESES, Results, UNVERIFIED, VerdictName};
+use hedgerow_jepsen::run::{FaultRecord, NEMESES, Results, VerdictName};
 use hedgerow_jepsen_harness::{Host, Options};
 
 use crate::out::say;
@@ -38,9 +38,7 @@ pub(super) fn run(options: Options, logging: Option<Logging>) -> ExitCode {
             match results.verdict {
                 VerdictName::Valid => ExitCode::SUCCESS,
                 VerdictName::Invalid => ExitCode::from(EXIT_INVALID),
-                VerdictName::Unknown if results.reason.contains(INTERRUPTED) => {
-                    ExitCode::from(EXIT_NOT_RUN)
-                }
+                VerdictName::Unknown if results.interrupted => ExitCode::from(EXIT_NOT_RUN),
                 VerdictName::Unknown => ExitCode::from(EXIT_UNKNOWN),
             }
         }
@@ -155,7 +153,7 @@ fn victims(faults: &[FaultRecord], kind: &str) -> String {
 /// The faults of `kind` that had no chance to strike or to show it, such as `; 2 never began`.
 fn undecided(faults: &[FaultRecord], kind: &str) -> String {
     let own = || faults.iter().filter(|fault| fault.kind == kind);
-    let unverified = own().filter(|fault| fault.text.ends_with(UNVERIFIED));
+    let unverified = own().filter(|fault| fault.unverified);
     let unbegun = own().filter(|fault| fault.until_ns.is_none());
     let counts = [
         (
@@ -207,15 +205,16 @@ mod tests {
 
     #[test]
     fn a_fault_that_an_interrupt_cut_short_is_told_from_one_that_missed() {
-        let record = |(until_ns, text): (Option<u64>, &str)| FaultRecord {
+        let record = |(until_ns, unverified)| FaultRecord {
             at_ns: 0,
             until_ns,
             kind: "ring".to_owned(),
             nodes: Vec::new(),
-            text: text.to_owned(),
+            text: String::new(),
             struck: false,
+            unverified,
         };
-        let faults = [(Some(1), ""), (Some(2), UNVERIFIED), (None, "")].map(record);
+        let faults = [(Some(1), false), (Some(2), true), (None, false)].map(record);
         let said = "; 1 in force at the interrupt, and not verified; 1 never began";
         assert_eq!(undecided(&faults, "ring"), said);
     }

@@ -14,8 +14,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 /// A cluster that has no leader for so long is not asked again.
 const PATIENCE: Duration = Duration::from_secs(30);
 const ASK_PAUSE: Duration = Duration::from_millis(500);
-/// How a node's state says that it holds nothing any more.
-const DRAINED: &str = "drained";
 
 /// An operator of the cluster under test.
 #[derive(Clone)]
@@ -119,18 +117,32 @@ impl Operator {
             .unwrap_or_else(|| Err("no node answers".to_owned()))
     }
 
+    async fn has_drained(&self, node: &NodeRecord) -> Struck {
+        let request = AdminRequest::ReportNode {
+            node: format!("{:016x}", node.node.0),
+        };
+        let report = self.ask(&request, |reply| match reply {
+            AdminReply::Node(report) => Some(report),
+            _ => None,
+        });
+        let Some(report) = report.await else {
+            return Struck::No("no node answers".to_owned());
+        };
+        let reason = report.record.map(|it| it.reason).unwrap_or_default();
+        match report.status.drained {
+            true => Struck::Yes(reason),
+            false => Struck::No(reason),
+        }
+    }
+
     /// Ends a drain: whether nothing was left on the node.
     pub async fn end_drain(&self, name: &str) -> Struck {
         let nodes = self.nodes().await.unwrap_or_default();
         let mut draining = nodes
             .iter()
             .filter(|node| node.state == NodeState::Draining);
-        let reason = draining
-            .find(|node| node.name == name)
-            .map(|node| node.reason.clone());
-        let struck = match reason {
-            Some(reason) if reason.starts_with(DRAINED) => Struck::Yes(reason),
-            Some(reason) => Struck::No(reason),
+        let struck = match draining.find(|node| node.name == name) {
+            Some(node) => self.has_drained(node).await,
             None => Struck::No("it is not listed as draining".to_owned()),
         };
         match self.set_draining(name, false).await {

@@ -108,6 +108,7 @@ fn interrupted(host: &dyn Host, plan: &TestPlan, folder: &Path) -> anyhow::Resul
     };
     let mut results = cut_short(plan, "sim", why, &history);
     (results.verdict, results.reason) = (VerdictName::Unknown, INTERRUPTED.to_owned());
+    results.interrupted = true;
     results.started = host.wall().to_string();
     crate::run::write_results(folder, &results)?;
     Ok(results)

@@ -136,10 +136,10 @@ impl<'a> Slot<'a> {
         let substitute = shared.target.substitute(operation);
         let operation = substitute.as_ref().unwrap_or(operation);
         shared.recorder.invoke(self.process, operation);
-        let completion = self.call(operation, limit).await;
+        let (completion, is_given_up) = self.call(operation, limit).await;
         shared
             .recorder
-            .complete(self.process, operation, &completion);
+            .complete(self.process, operation, &completion, is_given_up);
         with(&shared.generator, |generator| {
             generator.learn(operation, &completion);
         });
@@ -150,7 +150,7 @@ impl<'a> Slot<'a> {
     /// Performs one read that neither the history nor the generator learns of.
     pub(super) async fn perform_unrecorded(&mut self, operation: &Operation) -> Completion {
         let limit = Duration::from_millis(self.shared.plan.timeout_ms);
-        let completion = self.call(operation, limit).await;
+        let (completion, _) = self.call(operation, limit).await;
         self.replace_if_unknown(&completion);
         completion
     }
@@ -159,14 +159,18 @@ impl<'a> Slot<'a> {
     pub(super) fn record(&self, operation: &Operation, answer: Value) {
         let recorder = &self.shared.recorder;
         recorder.invoke(self.process, operation);
-        recorder.complete(self.process, operation, &Completion::Ok(answer));
+        recorder.complete(self.process, operation, &Completion::Ok(answer), false);
     }
 
-    async fn call(&mut self, operation: &Operation, limit: Duration) -> Completion {
+    /// Also returns whether it gave up after `limit`.
+    async fn call(&mut self, operation: &Operation, limit: Duration) -> (Completion, bool) {
         let performing = self.client.perform(operation);
         match self.shared.env.timeout(limit, performing).await {
-            Ok(completion) => completion,
-            Err(_) => Completion::Unknown(format!("{NO_ANSWER}{} ms", limit.as_millis())),
+            Ok(completion) => (completion, false),
+            Err(_) => {
+                let text = format!("{NO_ANSWER}{} ms", limit.as_millis());
+                (Completion::Unknown(text), true)
+            }
         }
     }
 

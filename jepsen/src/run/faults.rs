@@ -330,6 +330,9 @@ pub struct FaultRecord {
     pub text: String,
     /// Whether it struck.
     pub struck: bool,
+    /// It was in force at an interrupt, and its evidence was never gathered.
+    #[serde(default)]
+    pub unverified: bool,
 }
 
 #[cfg(test)]

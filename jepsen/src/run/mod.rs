@@ -44,5 +44,4 @@ pub use results::{
 pub use runner::{RunError, run, run_until};
 pub use scan::{SCAN_TIME_DEFAULT, ScanSettings};
 pub use script::{ScriptedOperation, again};
-pub use strikes::UNVERIFIED;
 pub use target::{Client, Completion, Incident, Operation, Struck, Target, TargetError};

@@ -56,7 +56,13 @@ struct State {
 
 impl State {
     /// Keeps the operation of `process` that ends now, if the test is under load.
-    fn end_attempt(&mut self, process: u64, function: &'static str, error: Option<&str>, now: u64) {
+    fn end_attempt(
+        &mut self,
+        process: u64,
+        function: &'static str,
+        (error, is_given_up): (Option<&str>, bool),
+        now: u64,
+    ) {
         let began_ns = self.invoked_ns.remove(&process).unwrap_or(now);
         if self.phase != Phase::Load {
             return;
@@ -73,6 +79,7 @@ impl State {
             began_ns,
             ended_ns: now,
             error,
+            is_given_up,
         });
     }
 }
@@ -128,18 +135,30 @@ impl Recorder {
     /// Notes that `process` is about to perform `operation`.
     pub(super) fn invoke(&self, process: u64, operation: &Operation) {
         let argument = operation.argument.clone();
-        self.note(EventKind::Invoke, process, operation, argument, None);
+        self.note(
+            EventKind::Invoke,
+            process,
+            operation,
+            argument,
+            (None, false),
+        );
     }
 
-    /// Notes how it ended.
-    pub(super) fn complete(&self, process: u64, operation: &Operation, completion: &Completion) {
+    /// Notes how it ended, and whether its client stopped waiting for the answer.
+    pub(super) fn complete(
+        &self,
+        process: u64,
+        operation: &Operation,
+        completion: &Completion,
+        is_given_up: bool,
+    ) {
         let argument = || operation.argument.clone();
         let (kind, value, error) = match completion {
             Completion::Ok(value) => (EventKind::Ok, value.clone(), None),
             Completion::Fail(text) => (EventKind::Fail, argument(), Some(text.as_str())),
             Completion::Unknown(text) => (EventKind::Info, argument(), Some(text.as_str())),
         };
-        self.note(kind, process, operation, value, error);
+        self.note(kind, process, operation, value, (error, is_given_up));
     }
 
     fn note(
@@ -148,7 +167,7 @@ impl Recorder {
         process: u64,
         operation: &Operation,
         value: Value,
-        error: Option<&str>,
+        (error, is_given_up): (Option<&str>, bool),
     ) {
         let mut event = Event {
             line: 0,
@@ -169,7 +188,7 @@ impl Recorder {
             if kind == EventKind::Invoke {
                 state.invoked_ns.insert(process, now);
             } else {
-                state.end_attempt(process, operation.function, error, now);
+                state.end_attempt(process, operation.function, (error, is_given_up), now);
             }
             let key = (state.phase, operation.function);
             let count = state.counts.entry(key).or_default();

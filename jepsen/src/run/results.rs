@@ -87,6 +87,9 @@ pub struct Results {
     pub verdict: VerdictName,
     /// Why.
     pub reason: String,
+    /// Whether the test was interrupted before its end.
+    #[serde(default)]
+    pub interrupted: bool,
     /// How many operations ended how.
     pub operations: OperationCounts,
     /// The same by function.
@@ -115,6 +118,7 @@ pub(super) struct Ended<'a> {
     pub(super) target: &'static str,
     pub(super) functions: BTreeMap<String, OperationCounts>,
     pub(super) coverage: Coverage,
+    pub(super) is_interrupted: bool,
     pub(super) incidents: Vec<Incident>,
     pub(super) started: WallTime,
     pub(super) history_began: WallTime,
@@ -141,6 +145,7 @@ impl Ended<'_> {
             seed: self.plan.seed,
             verdict,
             reason,
+            interrupted: self.is_interrupted,
             operations,
             functions: self.functions,
             incidents: incidents
@@ -195,6 +200,7 @@ pub fn cut_short(plan: &TestPlan, target: &'static str, why: Incident, history: 
         target,
         functions: BTreeMap::new(),
         coverage: Coverage::default(),
+        is_interrupted: false,
         incidents: vec![why],
         started: WallTime(0),
         history_began: WallTime(0),

@@ -131,6 +131,7 @@ fn run_boxed<'a>(
             target: target.name(),
             functions,
             coverage,
+            is_interrupted,
             incidents,
             started,
             history_began,

@@ -30,7 +30,8 @@ const FUNCTIONS: [&str; 9] = [
 ];
 /// A client may be gone before a millisecond is over, and has no patience beyond the plan's most.
 const LIMIT_MS: RangeInclusive<u64> = 0..=*bounds::TIMEOUT_MS.end();
-/// How the recorder says that a client gave up.
+/// The tag of an operation that its client gave up. A history stores only a text for an error, so
+/// this never changes. Only [`given_up_after`] decodes it.
 pub(super) const NO_ANSWER: &str = "no answer after ";
 
 /// One operation of a script.
@@ -283,6 +284,7 @@ mod tests {
                 nodes: Vec::new(),
                 text: "kill -9; not begun".to_owned(),
                 struck: number > 0,
+                unverified: false,
             })
             .collect();
         let history = History {
@@ -325,6 +327,7 @@ mod tests {
             nodes: Vec::new(),
             text: "kill -9".to_owned(),
             struck: true,
+            unverified: false,
         };
         let history = History {
             events: vec![event(EventKind::Invoke, 1, 1_000, None)],

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use super::faults::{Fault, FaultRecord};
 use super::plan::TestPlan;
-use super::script::NO_ANSWER;
 use super::workload::WorkloadPlan;
 
 /// The functions that a sound target never refuses. A `cas` or a `lock` may be refused.
@@ -33,6 +32,8 @@ pub(super) struct Attempt {
     pub(super) ended_ns: u64,
     /// `None` if it succeeded.
     pub(super) error: Option<Arc<str>>,
+    /// Its client stopped waiting for the answer.
+    pub(super) is_given_up: bool,
 }
 
 impl Attempt {
@@ -42,7 +43,7 @@ impl Attempt {
 
     /// A client that crashes on purpose gives up early, whatever the target does.
     fn is_disturbed(&self) -> bool {
-        let is_refused = (self.error.as_deref()).is_some_and(|text| !text.starts_with(NO_ANSWER));
+        let is_refused = self.error.is_some() && !self.is_given_up;
         self.ended_ns - self.began_ns >= SLOW_NS
             || is_refused && ALWAYS_SERVED.contains(&self.function)
     }
@@ -237,6 +238,7 @@ mod tests {
                 nodes: Vec::new(),
                 text: String::new(),
                 struck: true,
+                unverified: false,
             });
         }
         let attempts = Vec::from_iter((0..60_000).step_by(100).map(|at_ms| Attempt {
@@ -244,8 +246,21 @@ mod tests {
             began_ns: at_ms * MILLISECOND_NS,
             ended_ns: (at_ms + 1) * MILLISECOND_NS,
             error: fails(at_ms).then(|| "EPERM".into()),
+            is_given_up: false,
         }));
         judge(&plan, &records, &attempts, is_verified)
+    }
+
+    #[test]
+    fn a_quick_failure_disturbs_unless_its_client_gave_up() {
+        let failed = |is_given_up| Attempt {
+            function: "write",
+            began_ns: 0,
+            ended_ns: MILLISECOND_NS,
+            error: Some("no answer after all".into()),
+            is_given_up,
+        };
+        assert!(failed(false).is_disturbed() && !failed(true).is_disturbed());
     }
 
     #[test]

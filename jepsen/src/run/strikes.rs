@@ -13,9 +13,6 @@ use super::faults::{Fault, FaultRecord, TimedFault};
 use super::service::stops_processes;
 use super::target::Struck;
 
-/// Ends the text of a fault that was in force at an interrupt, and whose evidence was never gathered.
-pub const UNVERIFIED: &str = "; interrupted, so not verified";
-
 /// How far a fault has come.
 enum Stage {
     Waiting,
@@ -45,6 +42,7 @@ impl<'a> Strikes<'a> {
             nodes: timed.fault.victims(),
             text: timed.fault.text(),
             struck: false,
+            unverified: false,
         };
         let records = faults.iter().map(|timed| (Stage::Waiting, record(timed)));
         Self {
@@ -79,9 +77,10 @@ impl<'a> Strikes<'a> {
         for (number, _) in self.stop() {
             self.note(number, Stage::Over, |record, now_ns| {
                 record.until_ns = Some(now_ns);
+                record.unverified = !record.struck;
                 record.text.push_str(match record.struck {
                     true => "; in force when the test was interrupted",
-                    false => UNVERIFIED,
+                    false => "; interrupted, so not verified",
                 });
             });
         }
