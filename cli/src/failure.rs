@@ -33,7 +33,9 @@ fn remedy(code: ErrorCode) -> Option<&'static str> {
              cluster with TLS accepts only those that it issued. For a cluster without TLS, add \
              --allow-plaintext",
         ),
-        ErrorCode::Unavailable => Some("repeat the command in a while"),
+        ErrorCode::Unavailable => {
+            Some("repeat the command in a while, unless the error names another step")
+        }
         ErrorCode::UnknownOutcome => Some(
             "look with `hedgerow disk list` before you repeat it: it may have taken effect, or \
              may yet",
@@ -56,10 +58,7 @@ fn report(error: &anyhow::Error, in_json: bool) -> (String, u8) {
     let code = error.downcast_ref::<AdminError>().map(|error| error.code);
     let exit = code.map_or(EXIT_OTHER, exit_code);
     let message = Interface::CommandLine.phrase(&format!("{error:#}"));
-    // Waiting does not help a cluster that needs a recovery.
-    let remedy = code
-        .and_then(remedy)
-        .filter(|_| !message.contains("`hedgerow recover apply"));
+    let remedy = code.and_then(remedy);
     if in_json {
         return (json_line(&message, remedy, code, exit), exit);
     }
