@@ -12,7 +12,7 @@ use hedgerow_admin::{
     AdminClient, AdminError, Disk, DiskDetails, DiskSpec, Extent, IncompleteDisk,
 };
 use hedgerow_env::{BoxFuture, ByteCount};
-use hedgerow_protocol::FormerAccess;
+use hedgerow_protocol::{FormerAccess, RefusalKind};
 use serde::Serialize;
 
 use crate::catalog::Item;
@@ -140,7 +140,7 @@ async fn plan(reader: &Reader<'_>, client: &AdminClient, request: RestoreRequest
 fn with_data_centre_advice(error: BackupError, inherits_data_centres: bool) -> BackupError {
     match error {
         BackupError::Request(mut error)
-            if inherits_data_centres && error.message.contains("data centre") =>
+            if inherits_data_centres && error.case == Some(RefusalKind::CANNOT_PLACE) =>
         {
             let advice = "the copy has the original's data centres unless you choose others, or \
                  any (CLI: --data-centres) (REST: data_centres)";
@@ -405,4 +405,19 @@ async fn fill(reader: &Reader<'_>, client: &AdminClient, disk: &Disk) -> Result<
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advice_on_data_centres_follows_the_case_of_a_refusal() {
+        let advises = |kind, text: &str| {
+            let error = AdminError::refused(kind, text.into()).into();
+            (with_data_centre_advice(error, true).to_string()).contains("--data-centres")
+        };
+        assert!(advises(RefusalKind::CANNOT_PLACE, "reworded"));
+        assert!(!advises(RefusalKind::INVALID, "\"data centre\" is no name"));
+    }
 }

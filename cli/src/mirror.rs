@@ -12,7 +12,7 @@ use anyhow::ensure;
 use clap::{Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{Mirror, MirrorGoal, MirrorSpec};
-use hedgerow_protocol::MirrorAction;
+use hedgerow_protocol::{DifferenceKind, MirrorAction};
 use serde_json::{Value, json};
 
 use crate::client::Session;
@@ -399,8 +399,9 @@ async fn verify(session: &Session, name: &str) -> anyhow::Result<()> {
     if sum.differences.is_empty() {
         return Ok(());
     }
+    let kinds = || sum.differences.iter().map(|it| DifferenceKind::of(it));
     ensure!(
-        !(sum.differences.iter()).all(|it| it.ends_with("is left out of the copy")),
+        !kinds().all(|kind| kind == DifferenceKind::LeftOut),
         "the copy is incomplete: `hedgerow mirror show {name}` says why"
     );
     // The differences decide the exit code, even if the mirror cannot be looked up.
@@ -410,7 +411,7 @@ async fn verify(session: &Session, name: &str) -> anyhow::Result<()> {
     };
     // A resync from a primary with unreadable data would replace the secondary's intact copy.
     ensure!(
-        !(sum.differences.iter()).any(|it| it.contains("cannot be read")),
+        !kinds().any(|kind| kind == DifferenceKind::Unreadable),
         "some data cannot be read: see `hedgerow disk damage` in both clusters. Overwrite what the \
          primary lacks; if only the secondary lacks it, {resync}"
     );

@@ -148,6 +148,8 @@ mod tests {
             (RefusalKind::LAST_COPY, ErrorCode::Invalid),
             (RefusalKind::WRONG_POLICY, ErrorCode::Invalid),
             (RefusalKind::TRASH_QUOTA, ErrorCode::QuotaExceeded),
+            (RefusalKind::CANNOT_PLACE, ErrorCode::Invalid),
+            (RefusalKind::NONCE_TAKEN, ErrorCode::Invalid),
         ] {
             let error = AdminError::refused(kind, "reworded".into());
             assert_eq!((error.code, error.case), (code, Some(kind)));

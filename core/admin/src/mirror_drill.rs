@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use hedgerow_env::BoxFuture;
 use hedgerow_protocol::{
     AdminReply, AdminRequest, DiskEdit, Extensions, MirrorMember, MirrorPoint, MirrorReply,
-    MirrorReport, MirrorRequest, NewClone, SnapshotRef, SnapshotRequest, TAG_CLOSED,
+    MirrorReport, MirrorRequest, MirrorRole, NewClone, SnapshotRef, SnapshotRequest, TAG_CLOSED,
     check_disk_name,
 };
 use serde::Serialize;
@@ -102,9 +102,10 @@ impl AdminClient {
                     .unwrap_or(now.0)
                     .div_ceil(1000),
                 disks: drill.names,
-                left_out_disks: (record.left_out().members().iter())
-                    .map(|it| it.name.clone())
-                    .collect(),
+                left_out_disks: match record.role {
+                    MirrorRole::Secondary(_) => record.left_out_names(),
+                    _ => record.left_out_by_primary(),
+                },
             }))
         })
     }

@@ -1,12 +1,10 @@
-//! When a secondary leaves a member out, so that the others are copied without it.
+//! When a cluster leaves a member out, so that the others are copied without it.
 //!
 //! Invariants: only a member without a finished copy is left out, so a point never mixes times and
 //! never loses a member; a mirror keeps a member to copy.
 
 use hedgerow_env::{VirtualDiskId, WallTime};
 use hedgerow_protocol::{LeftOut, LeftOutMember, MemberEntry, MirrorRecord, MirrorRound};
-
-use crate::NO_ROOM;
 
 /// A failure that is younger may be an election, or the restart of a node.
 const PATIENCE_MIN_MS: u64 = 15_000;
@@ -18,11 +16,15 @@ const RETRY_FACTOR: u64 = 4;
 const FREEING_MIN_MS: u64 = 60_000;
 /// Between the checks whether a member that lacked room would fit.
 pub const ROOM_CHECK_EVERY_MS: u64 = 30_000;
+/// Between a primary's attempts at a member that it cannot snapshot. An attempt that fails delays
+/// the other members' point by up to a quarter of this.
+pub const SNAPSHOT_RETRY_MS: u64 = 60_000;
 
-/// Whether the member's first copy was given up for lack of room, or for a cause that is not kept.
+/// Whether a primary's next point leaves `member` out without trying it.
 #[must_use]
-pub fn may_lack_room(member: &LeftOutMember) -> bool {
-    member.retry_at != WallTime(0) && (member.cause.is_empty() || member.cause.contains(NO_ROOM))
+pub fn is_resting(member: &LeftOutMember, now: WallTime) -> bool {
+    // A longer wait shows that the clock was set back.
+    (1..=SNAPSHOT_RETRY_MS).contains(&member.retry_at.0.saturating_sub(now.0))
 }
 
 fn has_failed_for(own: &MirrorRecord, duration_ms: u64, now: WallTime) -> bool {
@@ -40,7 +42,7 @@ pub fn is_failure_lasting(own: &MirrorRecord, now: WallTime) -> bool {
 }
 
 /// The member whose first copy is given up, and when it is tried again. A run has just failed at
-/// `disk` for `cause`, and has left `round` behind.
+/// `disk`, and has left `round` behind.
 ///
 /// The copy cannot be resumed from a later point, so the mirror first waits for as long as the
 /// round has taken. It waits for room only if another copy was given up, which may still hold it.
@@ -48,16 +50,15 @@ pub fn is_failure_lasting(own: &MirrorRecord, now: WallTime) -> bool {
 pub fn first_copy_to_give_up(
     own: &MirrorRecord,
     round: &MirrorRound,
-    (disk, cause): (VirtualDiskId, &str),
+    (disk, lacks_room): (VirtualDiskId, bool),
     now: WallTime,
 ) -> Option<(MemberEntry, WallTime)> {
     let spent_ms = round.totals.duration_ms.max(PATIENCE_MIN_MS);
     let has_stopped = own.round.iter().any(|before| before.cursor == round.cursor);
-    let lacks_room = cause.starts_with(NO_ROOM);
     let (mut entries, listed) = (own.entries(), own.left_out());
     let is_absent =
         |member: &LeftOutMember| entries.iter().all(|it| it.identity != member.identity);
-    let may_be_freed = (listed.members().iter()).any(|it| may_lack_room(it) && is_absent(it));
+    let may_be_freed = (listed.members().iter()).any(|it| it.lacks_room && is_absent(it));
     let least_ms = if lacks_room {
         FREEING_MIN_MS
     } else {
@@ -75,7 +76,7 @@ pub fn first_copy_to_give_up(
     let is_uncopied = |it: &MemberEntry| own.points.last().is_none_or(|point| !it.is_in(point));
     let entry = entries.drain(first..=failed).rfind(is_uncopied)?;
     // The check for room decides when the copy starts again, unless it has just proved wrong.
-    let was_checked = listed.get(entry.identity).is_some_and(may_lack_room);
+    let was_checked = listed.get(entry.identity).is_some_and(|it| it.lacks_room);
     let pause_ms = match lacks_room && !was_checked {
         true => ROOM_CHECK_EVERY_MS,
         false => spent_ms.saturating_mul(RETRY_FACTOR),
@@ -114,6 +115,10 @@ mod tests {
 
     use super::*;
 
+    /// Whether a run has failed for lack of room.
+    const NO_ROOM: bool = true;
+    const DOWN: bool = false;
+
     /// Disk 2 has a finished copy, and disk 1 has none. The round has failed since the time 0.
     fn failing(spent_ms: u64) -> (MirrorRecord, MirrorRound) {
         let member = |disk| MirrorMember {
@@ -139,7 +144,7 @@ mod tests {
         (own, round)
     }
 
-    fn given_up(spent_ms: u64, (disk, cause): (u64, &str), now_ms: u64) -> Option<(u64, u64)> {
+    fn given_up(spent_ms: u64, (disk, cause): (u64, bool), now_ms: u64) -> Option<(u64, u64)> {
         let ((own, round), failure) = (failing(spent_ms), (VirtualDiskId(disk), cause));
         let found = first_copy_to_give_up(&own, &round, failure, WallTime(now_ms));
         found.map(|(entry, retry_at)| (entry.member.disk.0, retry_at.0))
@@ -147,16 +152,16 @@ mod tests {
 
     #[test]
     fn a_first_copy_is_given_up_once_it_has_stood_still_for_as_long_as_it_ran() {
-        assert_eq!(given_up(0, (1, "down"), 14_999), None);
-        assert_eq!(given_up(0, (1, "down"), 15_000), Some((1, 75_000)));
-        assert_eq!(given_up(100_000, (1, "down"), 99_999), None);
-        assert_eq!(given_up(100_000, (1, "down"), 100_000), Some((1, 500_000)));
-        assert!(given_up(86_400_000, (1, "down"), PATIENCE_MAX_MS).is_some());
+        assert_eq!(given_up(0, (1, DOWN), 14_999), None);
+        assert_eq!(given_up(0, (1, DOWN), 15_000), Some((1, 75_000)));
+        assert_eq!(given_up(100_000, (1, DOWN), 99_999), None);
+        assert_eq!(given_up(100_000, (1, DOWN), 100_000), Some((1, 500_000)));
+        assert!(given_up(86_400_000, (1, DOWN), PATIENCE_MAX_MS).is_some());
     }
 
     #[test]
     fn a_member_with_a_finished_copy_is_never_left_out() {
-        assert_eq!(given_up(0, (2, "down"), 15_000), None);
+        assert_eq!(given_up(0, (2, DOWN), 15_000), None);
         assert_eq!(given_up(0, (2, NO_ROOM), 15_000), Some((1, 45_000)));
     }
 
@@ -164,8 +169,9 @@ mod tests {
         LeftOutMember {
             identity,
             name: "big".into(),
-            cause: NO_ROOM.into(),
+            cause: "in any words".into(),
             retry_at: WallTime(1),
+            lacks_room: true,
         }
     }
 
@@ -187,10 +193,7 @@ mod tests {
     fn a_member_whose_cause_is_not_kept_is_checked_for_room() {
         let members = (0..5).map(|number| oversized(MemberIdentity::new(number, 7)));
         let listed = LeftOut::new(members.collect());
-        assert!(listed.members().iter().all(may_lack_room));
-        let mut unreadable = oversized(MemberIdentity::new(0, 7));
-        unreadable.cause = "down".into();
-        assert!(!may_lack_room(&unreadable));
+        assert!(listed.members().iter().all(|it| it.lacks_room));
     }
 
     #[test]
@@ -214,7 +217,7 @@ mod tests {
     fn a_run_that_has_advanced_gives_nothing_up() {
         let (own, mut round) = failing(0);
         round.cursor.member = 1;
-        let failure = (VirtualDiskId(1), "down");
+        let failure = (VirtualDiskId(1), DOWN);
         assert_eq!(
             first_copy_to_give_up(&own, &round, failure, WallTime(15_000)),
             None

@@ -14,8 +14,8 @@ mod room;
 pub use block_copy::{Batch, BlockCopy};
 pub use compare::{differing_rows, union_of};
 pub use left_out::{
-    ROOM_CHECK_EVERY_MS, also_leaving_out, first_copy_to_give_up, is_failure_lasting,
-    may_lack_room, room_for_copies,
+    ROOM_CHECK_EVERY_MS, SNAPSHOT_RETRY_MS, also_leaving_out, first_copy_to_give_up,
+    is_failure_lasting, is_resting, room_for_copies,
 };
 pub use membership::{MemberDifference, member_difference, new_identities};
 pub use pacer::Pacer;

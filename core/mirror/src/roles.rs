@@ -9,7 +9,7 @@ use hedgerow_protocol::MirrorHandover::{Granted, Requested};
 use hedgerow_protocol::MirrorRole::{Demoted, Primary, Promoting, Secondary};
 use hedgerow_protocol::{MirrorRecord, MirrorStep, MirrorSummary, PointId, UNPROTECT_FIRST};
 
-use crate::round_to_resume;
+use crate::{is_resting, round_to_resume};
 
 /// The peer's summary of a mirror, `None` if it has no such mirror, or why it did not answer.
 pub type PeerAnswer<'a> = Result<Option<&'a MirrorSummary>, &'a str>;
@@ -58,7 +58,9 @@ pub fn duty(own: &MirrorRecord, peer: PeerAnswer<'_>, now: WallTime) -> Option<D
             let newest = own.points.last()?;
             // A point from the future shows that the clock was set back.
             let is_due = (now.0.checked_sub(newest.as_of.0)).is_none_or(|age| age >= own.every_ms);
-            let is_wanted = is_due || peer.contents.is_resyncing || own.has_changed_since(newest);
+            let may_join = (own.left_out().members().iter()).any(|it| !is_resting(it, now));
+            let is_wanted =
+                is_due || may_join || peer.contents.is_resyncing || own.has_changed_since(newest);
             (is_wanted && peer.points.contains(&newest.id)).then_some(Duty::TakePoint)
         }
         (Demoted(Some(last)), Secondary(Some(Requested(point)))) if point == last => {

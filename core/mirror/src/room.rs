@@ -13,9 +13,10 @@ use hedgerow_protocol::{
     PointId, PoolReport, Residence, Roles,
 };
 
-/// Starts the text of a fault for lack of room. The driver's next duty is decided from it.
+/// The tag of a fault for lack of room. A stored fault has only a text, in which 1.0.0 reads these
+/// tags too, so they never change. Only [`round_to_resume`] decodes them.
 pub const NO_ROOM: &str = "no room at the secondary";
-/// Starts that text if the pool refuses every write.
+/// The tag if the pool refuses every write.
 const POOL_FULL: &str = "no room at the secondary, not even for its own disks";
 /// Placement avoids a pool from the same level on.
 const LIMIT_PERCENT: u8 = 90;
@@ -69,7 +70,7 @@ struct Space {
     directory: String,
     /// Used and available bytes together.
     size_bytes: u64,
-    /// The journal and the metadata.
+    /// The metadata.
     overhead_bytes: u64,
     available_bytes: u64,
     is_full: bool,
@@ -103,8 +104,7 @@ impl PoolGauge {
             self.space = Some(Space {
                 directory: report.directory.clone(),
                 size_bytes: used.saturating_add(available),
-                overhead_bytes: (report.space())
-                    .map_or(0, |it| it.journal_bytes + it.metadata_bytes),
+                overhead_bytes: report.space().map_or(0, |it| it.metadata_bytes),
                 available_bytes: available.saturating_sub(unwritten_bytes),
                 is_full: available == 0,
             });
@@ -209,7 +209,7 @@ mod tests {
     const START: Instant = Instant::from_nanoseconds(0);
 
     /// A pool of 1,000 bytes.
-    fn gauge(journal_bytes: u64, used_bytes: u64, unwritten_bytes: u64) -> PoolGauge {
+    fn gauge(metadata_bytes: u64, used_bytes: u64, unwritten_bytes: u64) -> PoolGauge {
         let mut report = PoolReport {
             store: None,
             directory: "/pool".into(),
@@ -222,7 +222,7 @@ mod tests {
             extensions: Extensions::default(),
         };
         report.set_space(&PoolSpace {
-            journal_bytes,
+            metadata_bytes,
             ..PoolSpace::default()
         });
         let mut gauge = PoolGauge::default();

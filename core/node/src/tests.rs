@@ -42,6 +42,7 @@ mod mirror_left_out;
 mod mirror_members;
 mod mirror_room;
 mod mirror_settings;
+mod mirror_unsnapshotted;
 mod mirrors;
 mod objects;
 mod paths;

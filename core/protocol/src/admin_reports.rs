@@ -49,6 +49,12 @@ impl RefusalKind {
     pub const WRONG_POLICY: Self = Self(15);
     /// A case of [`Self::QUOTA_EXCEEDED`]: the request fits the quota, but the tenant's trash is full.
     pub const TRASH_QUOTA: Self = Self(16);
+    /// A case of [`Self::INVALID`]: the nodes cannot hold a new disk as its policy demands.
+    pub const CANNOT_PLACE: Self = Self(17);
+    /// A case of [`Self::INVALID`]: a creation's nonce has made a disk of another name or tenant.
+    pub const NONCE_TAKEN: Self = Self(18);
+    /// A case of [`Self::OTHER`]: a mirror's round has run out of room at the secondary.
+    pub const NO_ROOM: Self = Self(19);
 
     /// The first protocol version that knows the cases of a kind.
     pub const CASES_SINCE_VERSION: u16 = 28;
@@ -58,7 +64,10 @@ impl RefusalKind {
     pub const fn general(self) -> Self {
         match self {
             Self::NOT_AUTHENTIC => Self::FORBIDDEN,
-            Self::LAST_COPY | Self::WRONG_POLICY => Self::INVALID,
+            Self::LAST_COPY | Self::WRONG_POLICY | Self::CANNOT_PLACE | Self::NONCE_TAKEN => {
+                Self::INVALID
+            }
+            Self::NO_ROOM => Self::OTHER,
             Self::TRASH_QUOTA => Self::QUOTA_EXCEEDED,
             _ => self,
         }

@@ -228,13 +228,12 @@ pub(super) fn failure(record: &MirrorRecord) -> Option<String> {
     if let Some(fault) = own_failure(record) {
         return Some(fault.message.clone());
     }
-    if let Some(causes) = record.left_out().causes() {
-        return Some(causes);
-    }
     let observed = &record.observed;
-    let peer = (observed.peer.as_ref()).filter(|_| observed.link_fault.is_none())?;
-    let error = (peer.error.as_ref()).filter(|_| peer.warning().is_none())?;
-    Some(format!("at {}: {error}", record.peer))
+    let peer =
+        (observed.peer.iter()).filter(|it| observed.link_fault.is_none() && it.warning().is_none());
+    let at_peer = peer.filter_map(|it| Some(format!("at {}: {}", record.peer, it.error.as_ref()?)));
+    let all = record.left_out().causes().into_iter().chain(at_peer);
+    all.reduce(|first, second| format!("{first}; {second}"))
 }
 
 fn warning(record: &MirrorRecord) -> Option<String> {

@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use hedgerow_env::Instant;
-use hedgerow_protocol::{MirrorAction, MirrorHandover, MirrorRecord, MirrorRole, MirrorState};
+use hedgerow_protocol::{
+    MirrorAction, MirrorHandover, MirrorRecord, MirrorRole, MirrorState, MirrorSummary,
+};
 
 use super::mirror::{failure, own_failure};
 use super::{Mirror, MirrorVerification};
@@ -101,7 +103,8 @@ fn only_leaves_out(mirror: &Mirror) -> bool {
     let record = &mirror.record;
     record.observed.link_fault.is_none()
         && own_failure(record).is_none()
-        && (mirror.error.iter()).any(|text| text.contains(" is left out: "))
+        && !(record.observed.peer.iter()).any(MirrorSummary::is_stopped)
+        && mirror.error.is_some()
 }
 
 /// A mirror that is being waited for.

@@ -252,7 +252,9 @@ async fn a_comparison_resumes_at_its_cursor_and_keeps_every_difference() {
 fn leaving_out() -> MirrorReport {
     let mut taken = report(Primary, Secondary(None), 0);
     taken.record.points.push(point(2));
-    peer_of(&mut taken).error = Some("a is left out: no room".into());
+    let peer = peer_of(&mut taken);
+    peer.error = Some("a has no room".into());
+    (peer.extensions).set(hedgerow_protocol::TAG_ONLY_LEAVES_OUT, Vec::new());
     taken
 }
 
@@ -274,7 +276,7 @@ async fn an_addition_waits_for_its_own_refusal() {
     // Marks the members as changed since the last point.
     added.record.add_members([]);
     let mut refused = added.clone();
-    peer_of(&mut refused).error = Some("a is left out: no room; b is left out: taken".into());
+    peer_of(&mut refused).error = Some("a has no room; b is taken".into());
     let (client, _) = cluster(vec![(NEW, vec![listed(&added), listed(&refused)])]).await;
     let waiting = client.await_mirror(Mirror::from(&added), MirrorGoal::MembersAccepted, |_| {});
     assert!(waiting.await.unwrap().error.unwrap().ends_with("taken"));

@@ -1,7 +1,7 @@
 //! [`AdminError`]: the failures of the control plane, by what the caller may assume.
 
 use hedgerow_net::GroupError;
-use hedgerow_protocol::{RefusalKind, RootRefusal};
+use hedgerow_protocol::{NONCE_OF_ANOTHER_DISK, RefusalKind, RootRefusal};
 
 /// Why a request was not answered as asked.
 #[derive(Debug, Clone)]
@@ -19,6 +19,10 @@ impl AdminError {
         Self::Refused(RefusalKind::INVALID, text.to_string())
     }
 
+    pub(crate) const fn cannot_place(text: String) -> Self {
+        Self::Refused(RefusalKind::CANNOT_PLACE, text)
+    }
+
     pub(crate) fn wrong_policy(error: impl std::fmt::Display) -> Self {
         let text = format!("the policy is refused: {error}");
         Self::Refused(RefusalKind::WRONG_POLICY, text)
@@ -27,6 +31,15 @@ impl AdminError {
     pub(crate) fn text(&self) -> &str {
         let (Self::Refused(_, text) | Self::TryAgain(text) | Self::Unknown(text)) = self;
         text
+    }
+
+    /// The same kind of failure in other words.
+    pub(crate) fn reworded(&self, text: String) -> Self {
+        match self {
+            Self::Refused(kind, _) => Self::Refused(*kind, text),
+            Self::TryAgain(_) => Self::TryAgain(text),
+            Self::Unknown(_) => Self::Unknown(text),
+        }
     }
 }
 
@@ -52,6 +65,10 @@ impl From<RootRefusal> for AdminError {
         };
         match refusal {
             RootRefusal::Coded { kind, .. } => Self::Refused(kind, text),
+            // The format of 1.0.0, which a root below feature level 25 sends.
+            RootRefusal::Invalid { reason } if reason == NONCE_OF_ANOTHER_DISK => {
+                Self::Refused(RefusalKind::NONCE_TAKEN, text)
+            }
             _ => Self::Refused(RefusalKind::from(&refusal), text),
         }
     }

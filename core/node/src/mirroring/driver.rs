@@ -15,7 +15,7 @@ use hedgerow_protocol::{
     Digest, GROUP_DISKS_MAX, Liveness, MIRROR_ERROR_BYTES_MAX, MIRROR_POINTS_MAX, MIRRORS_MAX,
     MirrorCommand, MirrorFault, MirrorId, MirrorObservation, MirrorPull, MirrorPulled,
     MirrorRecord, MirrorStep, MirrorSummary, NewMirror, NodeRecord, NodeReply, NodeRequest,
-    PointId, RefusalKind, Roles, TAG_FOLLOWS_MEMBERS, digest, encode,
+    PointId, RefusalKind, Roles, TAG_FOLLOWS_MEMBERS, TAG_ONLY_LEAVES_OUT, digest, encode,
 };
 use tokio::sync::{Notify, oneshot};
 
@@ -144,7 +144,7 @@ impl MirrorDriver {
 }
 
 /// `text` may come from the peer, and is shown in terminals and logs.
-pub(super) fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text[..text.floor_char_boundary(MIRROR_ERROR_BYTES_MAX)].replace(char::is_control, " ")
 }
 
@@ -251,7 +251,12 @@ impl PeerPoller {
                 check_peer_level(&peer.name, &list)?;
                 let entries = list.into_iter().map(|mut summary| {
                     summary.error = summary.error.as_deref().map(printable);
+                    let left_out = summary.left_out_names();
                     let sent = std::mem::take(&mut summary.extensions);
+                    summary.set_left_out_names(&left_out);
+                    if sent.get(TAG_ONLY_LEAVES_OUT).is_some() {
+                        summary.extensions.set(TAG_ONLY_LEAVES_OUT, Vec::new());
+                    }
                     let numbers = sent.get(TAG_FOLLOWS_MEMBERS);
                     if let Some(numbers) = numbers.filter(|it| it.len() <= 2 * GROUP_DISKS_MAX) {
                         (summary.extensions).set(TAG_FOLLOWS_MEMBERS, numbers.to_vec());

@@ -7,8 +7,8 @@
 use futures_util::FutureExt as _;
 use hedgerow_env::{VirtualDiskId, WallTime, event};
 use hedgerow_mirror::{
-    NO_ROOM, ROOM_CHECK_EVERY_MS, also_leaving_out, first_copy_to_give_up, is_failure_lasting,
-    may_lack_room, member_difference,
+    ROOM_CHECK_EVERY_MS, also_leaving_out, first_copy_to_give_up, is_failure_lasting,
+    member_difference,
 };
 use hedgerow_protocol::{
     GROUP_DISKS_MAX, LEVEL_SAFE_DEFAULTS, LeftOut, LeftOutMember, MIRRORED_DISKS_MAX,
@@ -26,6 +26,8 @@ use crate::control::AdminError;
 pub(super) enum Following {
     /// The record has changed, and has to be read again.
     Stepped,
+    /// The revert of a resync is still running, so no member can be removed yet.
+    Reverting,
     /// A round may begin with these members, each of which carries its identity.
     Ready(Vec<MemberShape>),
 }
@@ -80,8 +82,10 @@ pub(super) async fn follow(
     let (removed, missing) = difference.map_or_else(Default::default, |it| (it.removed, it.added));
     if !removed.is_empty() {
         let step = MirrorStep::RemoveMembers(removed);
-        control.mirror_step(mirror, step).await?;
-        return Ok(Following::Stepped);
+        return match control.mirror_step(mirror, step).await {
+            Err(AdminError::Refused(RefusalKind::IN_USE, _)) => Ok(Following::Reverting),
+            removed => removed.map(|()| Following::Stepped),
+        };
     }
     let listed = |at: usize| before.get(shapes[at].identity(at));
     let is_waiting =
@@ -102,6 +106,7 @@ pub(super) async fn follow(
                 name: printable(&shape.name),
                 cause: printable(error.text()),
                 retry_at: WallTime(0),
+                lacks_room: false,
             });
         }
         let mut member = listed(at)?.clone();
@@ -140,7 +145,7 @@ async fn still_oversized(
             point,
             member: identity.number,
         };
-        let lacked_room = listed.get(identity).is_some_and(may_lack_room);
+        let lacked_room = listed.get(identity).is_some_and(|it| it.lacks_room);
         if lacked_room && !matches!(would_fit(link, mirror, source, &shapes[at]).await, Ok(true)) {
             oversized.push(at);
         }
@@ -264,10 +269,11 @@ pub(super) async fn pass_over(
         (named.find(|(member, _)| member.disk == disk)).map_or(String::new(), |it| printable(it.1))
     };
     let (cause, now) = (error.text(), now(link));
-    let given_up = first_copy_to_give_up(mirror, round, (disk, cause), now);
+    let lacks_room = matches!(error, AdminError::Refused(RefusalKind::NO_ROOM, _));
+    let given_up = first_copy_to_give_up(mirror, round, (disk, lacks_room), now);
     if let Some((entry, retry_at)) = given_up.filter(|_| can_leave_out(link)) {
         let standby = entry.member.disk;
-        let when = match cause.starts_with(NO_ROOM) {
+        let when = match lacks_room {
             true => "when it would fit".to_owned(),
             false => format!("at {retry_at}"),
         };
@@ -278,6 +284,7 @@ pub(super) async fn pass_over(
                 "its first copy was given up, and starts again {when}: {cause}"
             )),
             retry_at,
+            lacks_room,
         };
         return leave_out(
             link,
@@ -287,12 +294,17 @@ pub(super) async fn pass_over(
         )
         .await;
     }
-    if mirror.members.len() < 2 || cause.starts_with(NO_ROOM) || !is_failure_lasting(mirror, now) {
+    if mirror.members.len() < 2 || lacks_room || !is_failure_lasting(mirror, now) {
         return Err(error);
     }
-    let (name, disk) = (&mirror.name, name_of(disk));
-    Err(failed(format!(
+    Err(failed(others_wait(mirror, &name_of(disk), cause)))
+}
+
+/// The error of a mirror that the member `disk` stops.
+pub(crate) fn others_wait(mirror: &MirrorRecord, disk: &str, cause: &str) -> String {
+    let name = &mirror.name;
+    format!(
         "{cause}. The other disks wait for {disk}; to copy them without it, remove it from the \
          mirror at the primary (CLI: `hedgerow mirror remove {name} {disk}`)"
-    )))
+    )
 }

@@ -22,9 +22,10 @@ use hedgerow_env::Env;
 use hedgerow_net::GroupClient;
 use hedgerow_proxy::{Proxy, SecretKeys};
 
-pub(crate) use self::driver::drive_mirrors;
+pub(crate) use self::driver::{drive_mirrors, printable};
 use self::link::MirrorMemory;
 pub(crate) use self::link::POLL_TIMEOUT;
+pub(crate) use self::membership::others_wait;
 pub(crate) use self::replies::{failed, malformed_reply};
 use self::room::MirrorRoom;
 use crate::control::MirrorControl;

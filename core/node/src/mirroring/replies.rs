@@ -14,6 +14,11 @@ pub(crate) fn failed(text: impl Into<String>) -> AdminError {
     AdminError::Refused(RefusalKind::OTHER, text.into())
 }
 
+/// A failure for lack of room at the secondary.
+pub(super) const fn no_room(text: String) -> AdminError {
+    AdminError::Refused(RefusalKind::NO_ROOM, text)
+}
+
 pub(crate) fn malformed_reply() -> AdminError {
     failed("the peer's reply is damaged, or does not fit the request")
 }

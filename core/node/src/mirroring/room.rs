@@ -18,7 +18,7 @@ use hedgerow_protocol::{
 
 use super::MirrorDriver;
 use super::link::Link;
-use super::replies::{failed, malformed_reply};
+use super::replies::{malformed_reply, no_room};
 use super::round::first_data_byte;
 use crate::control::AdminError;
 
@@ -84,7 +84,7 @@ impl MirrorDriver {
         }
         for (store, node) in &pools {
             if let Some(refusal) = gauges[store].refusal(bytes, balance, &node.name) {
-                return Err(failed(refusal));
+                return Err(no_room(refusal));
             }
         }
         for (store, _) in pools {

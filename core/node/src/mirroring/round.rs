@@ -24,7 +24,7 @@ use hedgerow_proxy::{IoError, StandbyWriter};
 
 use super::link::Link;
 use super::membership::{self, Following};
-use super::replies::{around, failed, malformed_reply, unreadable_in};
+use super::replies::{around, failed, malformed_reply, no_room, unreadable_in};
 use super::room::{RoomReservation, balance_of};
 use super::source::snapshot_of;
 use super::{MirrorDriver, rows};
@@ -61,8 +61,7 @@ pub(super) async fn copy(
     let following = membership::follow(link, mirror, (point, description.members), open.is_some());
     let shapes = match following.boxed().await {
         Ok(Following::Ready(shapes)) => shapes,
-        // The revert of a resync is still running.
-        Err(AdminError::Refused(RefusalKind::IN_USE, text)) if text.contains("reverted") => {
+        Ok(Following::Reverting) => {
             driver.env.sleep(WATCH_EVERY).await;
             return Ok(());
         }
@@ -141,10 +140,11 @@ pub(super) fn rows_in(reply: &MirrorPulled) -> Result<RowChanges, AdminError> {
 
 fn unwritable(writer: &StandbyWriter, error: &IoError) -> AdminError {
     let name = &writer.disk().record().name;
-    failed(match error {
-        IoError::NoRoom { .. } => format!("{NO_ROOM}: the standby copy {name} cannot be written"),
-        _ => format!("the standby copy {name} cannot be written: {error}"),
-    })
+    let text = format!("the standby copy {name} cannot be written");
+    match error {
+        IoError::NoRoom { .. } => no_room(format!("{NO_ROOM}: {text}")),
+        _ => failed(format!("{text}: {error}")),
+    }
 }
 
 /// The containers before it hold the rows of a share or bucket.
@@ -230,7 +230,7 @@ impl RoundRun<'_> {
     /// Copies the members. If they have no room, the error says what to do.
     async fn copy_or_explain(&mut self) -> Result<(), AdminError> {
         let cause = match self.copy_members().await {
-            Err(error) if error.text().starts_with(NO_ROOM) => error,
+            Err(AdminError::Refused(RefusalKind::NO_ROOM, cause)) => cause,
             copied => return copied,
         };
         let (link, mirror, point) = (self.link, self.mirror, self.round.point);
@@ -244,11 +244,7 @@ impl RoundRun<'_> {
                 return Err(AdminError::Refused(RefusalKind::CHANGED, text));
             }
         }
-        Err(failed(format!(
-            "{}. {}",
-            cause.text(),
-            advice_on_room(mirror)
-        )))
+        Err(no_room(format!("{cause}. {}", advice_on_room(mirror))))
     }
 
     /// Turns to `member`.

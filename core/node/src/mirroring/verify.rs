@@ -11,9 +11,9 @@ use futures_util::future::{try_join, try_join_all};
 use hedgerow_env::Instant;
 use hedgerow_mirror::{BlockCopy, differing_rows, union_of};
 use hedgerow_protocol::{
-    GROUP_DISKS_MAX, MIRROR_RANGES_MAX, MemberPosition, MirrorComparison, MirrorCursor,
-    MirrorMember, MirrorPull, MirrorPulled, MirrorRecord, MirrorRole, PeerRecord, PointDescription,
-    PointId, PointMember, RefusalKind,
+    DifferenceKind, GROUP_DISKS_MAX, MIRROR_RANGES_MAX, MemberPosition, MirrorComparison,
+    MirrorCursor, MirrorMember, MirrorPull, MirrorPulled, MirrorRecord, MirrorRole, PeerRecord,
+    PointDescription, PointId, PointMember, RefusalKind,
 };
 
 use super::driver::printable;
@@ -96,7 +96,8 @@ impl Verification<'_> {
         Ok(try_join(own, other).await?.into())
     }
 
-    /// Names the members of the primary's point that the secondary's `copy` of it lacks.
+    /// Names the members that the primary cannot snapshot, and those of its point that the
+    /// secondary's `copy` of it lacks.
     fn note_left_out(&mut self, original: &PointDescription, copy: &PointDescription) {
         let copied = Vec::from_iter(
             copy.members
@@ -104,12 +105,14 @@ impl Verification<'_> {
                 .enumerate()
                 .map(|(at, it)| it.identity(at)),
         );
+        let mut names = self.mirror.left_out_by_primary();
         for (at, shape) in original.members.iter().enumerate().take(GROUP_DISKS_MAX) {
             if !copied.contains(&shape.identity(at)) {
-                let text = format!("{} is left out of the copy", printable(&shape.name));
-                self.found.differences.push(text);
+                names.push(printable(&shape.name));
             }
         }
+        let sentence = |name: &String| DifferenceKind::LeftOut.sentence(name, "of the copy");
+        self.found.differences.extend(names.iter().map(sentence));
     }
 
     async fn compare(&mut self) -> Result<(), AdminError> {
@@ -230,9 +233,8 @@ impl Verification<'_> {
             intact = around(&unreadable, &intact);
             for range in unreadable {
                 let (start, end) = (range.offset, range.offset + range.length);
-                differences.push(format!(
-                    "{name} cannot be read {place} between the bytes {start} and {end}"
-                ));
+                let details = format!("{place} between the bytes {start} and {end}");
+                differences.push(DifferenceKind::Unreadable.sentence(name, &details));
             }
         }
         for some in intact.chunks(MIRROR_RANGES_MAX) {

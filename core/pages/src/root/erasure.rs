@@ -4,7 +4,7 @@
 //! Does not: know how much is coded. The admin handler checks that copies would fit.
 
 use hedgerow_protocol::{
-    DiskOptions, DiskRecord, LEVEL_ERASURE, NewDisk, NodeRecord, Policy, RootRefusal,
+    DiskOptions, DiskRecord, LEVEL_ERASURE, NewDisk, NodeRecord, Policy, RefusalKind, RootRefusal,
 };
 
 use super::sites::Sites;
@@ -33,7 +33,7 @@ pub(super) fn check_placeable(
     };
     let sites = policy::read_sites(view)?;
     let checked = sites.check_scheme(erasure.scheme, policy.placement, &options.data_centres());
-    Ok(checked.map_err(invalid)?)
+    checked.map_err(|reason| tables::invalid_case(view, RefusalKind::CANNOT_PLACE, reason))
 }
 
 /// A clone that is placed like its parent is not checked, so that a degraded cluster still makes it.

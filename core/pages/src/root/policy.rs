@@ -9,7 +9,7 @@ use hedgerow_env::Scheme;
 use hedgerow_protocol::{
     DiskOptions, DiskRecord, DiskState, Erasure, LEVEL_CORRUPTION, LEVEL_ERASURE,
     LEVEL_SAFE_DEFAULTS, LEVEL_SERVICES, LEVEL_SOLE_HOLDER, NewDisk, NodeRecord, OptionsRow,
-    PlacementRule, PolicyChange, RootOutcome, RootRefusal, ServicesEdit, SetPolicy,
+    PlacementRule, PolicyChange, RefusalKind, RootOutcome, RootRefusal, ServicesEdit, SetPolicy,
     TAG_ERASURE_EDIT, TAG_MAKE_CLUSTERED, TAG_SERVICES, check_data_centre_names, encode,
 };
 
@@ -249,11 +249,11 @@ pub(super) fn options_of_new(view: &dyn View, new: &NewDisk) -> Result<DiskOptio
     if data_centres.is_empty() {
         data_centres.extend(sites.best_for(policy, scheme_of(options.erasure()), &[]));
     } else {
-        check_data_centre_names(&data_centres)
-            .and_then(|()| sites::check_rule(policy.placement, &data_centres))
+        check_data_centre_names(&data_centres).map_err(invalid)?;
+        sites::check_rule(policy.placement, &data_centres)
             .and_then(|()| sites.check_known(&data_centres))
             .and_then(|()| sites.check_copies(policy.replication_factor, &data_centres))
-            .map_err(invalid)?;
+            .map_err(|reason| tables::invalid_case(view, RefusalKind::CANNOT_PLACE, reason))?;
     }
     if !data_centres.is_empty() {
         options.set_data_centres(&data_centres);

@@ -3,8 +3,8 @@
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ClusterId, GroupId, Knob, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskRecord, Envelope, GroupRecord, NodeRecord, ProxySession, RefusalKind, RootRefusal,
-    ShardTable, SplitRecord, decode, encode,
+    DiskRecord, Envelope, GroupRecord, LEVEL_SAFE_DEFAULTS, NodeRecord, ProxySession, RefusalKind,
+    RootRefusal, ShardTable, SplitRecord, decode, encode,
 };
 
 use super::keys::{self, Counter};
@@ -45,6 +45,17 @@ pub(super) fn invalid(reason: impl Into<String>) -> RootRefusal {
 pub(super) fn refusal(kind: RefusalKind, message: impl Into<String>) -> Stop {
     let message = message.into();
     RootRefusal::Coded { kind, message }.into()
+}
+
+/// A case of [`RefusalKind::INVALID`]. Below feature level 25 a node of 1.0.0 may receive it, which
+/// knows no cases, so it is [`invalid`] there.
+pub(super) fn invalid_case(view: &dyn View, case: RefusalKind, reason: String) -> Stop {
+    assert_eq!(case.general(), RefusalKind::INVALID);
+    match feature_level(view) {
+        Ok(LEVEL_SAFE_DEFAULTS..) => refusal(case, reason),
+        Ok(_) => invalid(reason).into(),
+        Err(error) => error.into(),
+    }
 }
 
 /// Reads an enveloped value.

@@ -162,7 +162,8 @@ pub(super) fn made_with(
     match disks::made_with(view, new.nonce)? {
         // The requester chooses the nonce, and must not learn of another's disk by it.
         Some(made) if (made.tenant, &made.name) != (tenancy.tenant, &new.name) => {
-            Err(invalid(hedgerow_protocol::NONCE_OF_ANOTHER_DISK).into())
+            let reason = hedgerow_protocol::NONCE_OF_ANOTHER_DISK.into();
+            Err(tables::invalid_case(view, RefusalKind::NONCE_TAKEN, reason))
         }
         made => Ok(made),
     }

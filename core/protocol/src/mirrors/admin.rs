@@ -110,6 +110,42 @@ pub struct MirrorComparison {
     pub next: Option<MirrorCursor>,
 }
 
+/// What one of [`MirrorComparison::differences`] is about. The format of 1.0.0 has only a sentence
+/// for each, so the words after the member's name are its tag, and never change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DifferenceKind {
+    /// The copy lacks the member.
+    LeftOut,
+    /// A cluster cannot read some bytes.
+    Unreadable,
+    /// The clusters have different contents.
+    Contents,
+}
+
+impl DifferenceKind {
+    const fn tag(self) -> &'static str {
+        match self {
+            Self::LeftOut => "is left out",
+            Self::Unreadable => "cannot be read",
+            Self::Contents => "differs",
+        }
+    }
+
+    /// The sentence for such a difference in `member`.
+    #[must_use]
+    pub fn sentence(self, member: &str, details: &str) -> String {
+        format!("{member} {} {details}", self.tag())
+    }
+
+    /// The kind of a sentence.
+    #[must_use]
+    pub fn of(sentence: &str) -> Self {
+        let (_member, rest) = sentence.split_once(' ').unwrap_or_default();
+        let mut kinds = [Self::LeftOut, Self::Unreadable].into_iter();
+        (kinds.find(|kind| rest.starts_with(kind.tag()))).unwrap_or(Self::Contents)
+    }
+}
+
 /// The answer to a [`MirrorRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorReply {
@@ -117,4 +153,19 @@ pub enum MirrorReply {
     Mirrors(Vec<MirrorReport>),
     /// To `Verify`.
     Compared(MirrorComparison),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DifferenceKind::{self, Contents, LeftOut, Unreadable};
+
+    #[test]
+    fn a_difference_keeps_its_kind_whatever_it_quotes() {
+        for kind in [LeftOut, Unreadable, Contents] {
+            let sentence = kind.sentence("db", "in \"what cannot be read is left out of the copy");
+            assert_eq!(DifferenceKind::of(&sentence), kind);
+        }
+        let of_release_1_0 = "db cannot be read here between the bytes 0 and 512";
+        assert_eq!(DifferenceKind::of(of_release_1_0), Unreadable);
+    }
 }

@@ -60,7 +60,7 @@ pub struct MemberEntry {
     pub member: MirrorMember,
     /// Its identity.
     pub identity: MemberIdentity,
-    /// The watermark of the newest point when it joined.
+    /// The watermark of the newest point that lacks it.
     pub joined_after: WriterId,
 }
 
@@ -197,6 +197,24 @@ impl MirrorRecord {
         let mut entries = self.entries();
         entries.retain(|entry| entry.member.disk != disk);
         self.store(entries);
+    }
+
+    /// Records that the newest point lacks the members `absent`, which no earlier point includes.
+    /// This is no change of members, so it calls for no further point.
+    pub fn note_absent(&mut self, absent: &[VirtualDiskId]) {
+        if absent.is_empty() {
+            return;
+        }
+        let (mut membership, newest) = (
+            self.membership().unwrap_or_default(),
+            self.newest_watermark(),
+        );
+        let stored = |it: MemberEntry| match absent.contains(&it.member.disk) {
+            true => (it.identity, newest),
+            false => (it.identity, it.joined_after),
+        };
+        membership.members = self.entries().into_iter().map(stored).collect();
+        (self.extensions).set(TAG_MEMBERSHIP, encode(&membership).to_vec());
     }
 
     fn newest_watermark(&self) -> WriterId {

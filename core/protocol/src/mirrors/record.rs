@@ -297,7 +297,12 @@ impl MirrorRecord {
         let text = |fault: &MirrorFault| fault.message.clone();
         // A fault that stops the rounds comes before the left-out members, and a warning after.
         let stop = fault.filter(|it| it.warning().is_none()).map(text);
-        MirrorSummary {
+        let causes = self.left_out().causes().filter(|_| stop.is_none());
+        let mut extensions = Extensions::default();
+        if causes.is_some() {
+            extensions.set(crate::TAG_ONLY_LEAVES_OUT, Vec::new());
+        }
+        let mut summary = MirrorSummary {
             id: self.id,
             role: self.role,
             epoch: self.epoch,
@@ -308,11 +313,13 @@ impl MirrorRecord {
             contents: self.contents,
             round: self.round.as_ref().map(|round| round.totals),
             last_round: self.last_round,
-            error: stop
-                .or_else(|| self.left_out().causes())
-                .or(fault.map(text)),
-            extensions: Extensions::default(),
+            error: stop.or(causes).or(fault.map(text)),
+            extensions,
+        };
+        if !matches!(self.role, MirrorRole::Secondary(_)) {
+            summary.set_left_out_names(&self.left_out_by_primary());
         }
+        summary
     }
 }
 

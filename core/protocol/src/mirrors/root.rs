@@ -11,8 +11,8 @@ use crate::{
     RoundTotals,
 };
 
-/// The root's refusal of a creation whose nonce has made a disk that has another name or tenant
-/// by now. A secondary then creates its standby with the next nonce.
+/// The text of [`crate::RefusalKind::NONCE_TAKEN`]. Below feature level 25 the root sends it in
+/// place of that case, as 1.0.0 does, so it never changes.
 pub const NONCE_OF_ANOTHER_DISK: &str = "this request's nonce was used for another disk";
 
 /// A mirror that is to be created.
@@ -113,8 +113,8 @@ pub enum MirrorStep {
     /// Removes members from the mirror and its points. A standby is reverted to its point and kept,
     /// or deleted if it is in no point.
     RemoveMembers(Vec<VirtualDiskId>),
-    /// Replaces the list of members that a secondary leaves out. Deletes this standby, if any,
-    /// whose first copy is given up.
+    /// Replaces the list of members that this cluster leaves out. A secondary deletes this standby,
+    /// if any, whose first copy is given up. A primary takes the members out of its points.
     LeaveOut(LeftOut, Option<VirtualDiskId>),
     /// As `Resync` to that point, in a demoted cluster. These members, which the peer lacks, leave
     /// the mirror as they are. Feature level 25.

@@ -36,7 +36,7 @@ pub enum MirrorState {
     Unconfirmed,
     /// The peer has deleted the mirror.
     Orphaned,
-    /// Points are copied, but the secondary has left members out of them.
+    /// Points are copied, but members are left out of them.
     Incomplete,
 }
 

@@ -84,7 +84,7 @@ impl MirrorControl for Mirrors {
     }
 
     fn take_new_point<'a>(&'a self, mirror: &'a MirrorRecord, id: PointId) -> Pending<'a, ()> {
-        Box::pin(self.take_new_point(mirror, id))
+        Box::pin(async move { self.take_new_point(mirror, id).await.map(drop) })
     }
 
     fn begin_round<'a>(
@@ -102,7 +102,10 @@ impl MirrorControl for Mirrors {
         run: u64,
         as_of: WallTime,
     ) -> Pending<'a, ()> {
-        Box::pin(self.take_point(mirror, Occasion::Copied(run), as_of))
+        Box::pin(async move {
+            let (members, occasion) = (mirror.entries(), Occasion::Copied(run));
+            Ok(self.take_point(mirror, &members, occasion, as_of).await?)
+        })
     }
 
     fn disk_source<'a>(&'a self, name: &'a str) -> Pending<'a, ReadSource> {

@@ -93,15 +93,15 @@ impl Mirrors {
             created => return created,
         };
         // The flags that a refusal names are those of `disk create`. A standby has a class instead.
-        let remedy = match cause.contains(" --") {
-            true => Box::pin(self.class_advice(peer)).await?,
-            false if kind == RefusalKind::EXISTS => format!(
+        let remedy = match kind {
+            RefusalKind::CANNOT_PLACE => Box::pin(self.class_advice(peer)).await?,
+            RefusalKind::EXISTS => format!(
                 "{} that one at the secondary, or give the peer a prefix there (CLI: `hedgerow \
                  peer set {} --prefix`)",
                 freeing_a_name(matches!(shape.kind, MemberKind::Bucket(_))),
                 peer.name
             ),
-            false => format!(
+            _ => format!(
                 "the peer's settings at the secondary choose its prefix, class and tenant (CLI: \
                  `hedgerow peer set {}`)",
                 peer.name
@@ -170,7 +170,7 @@ impl Mirrors {
         tenancy.rules.set_closed(!new.options.is_bucket());
         let creating = self
             .disks
-            .commit_new_disk(new, tenancy, AdminError::invalid);
+            .commit_new_disk(new, tenancy, AdminError::cannot_place);
         Ok(creating.await?.disk)
     }
 

@@ -10,8 +10,8 @@ use hedgerow_env::{Generation, VirtualDiskId};
 use hedgerow_mirror::new_identities;
 use hedgerow_protocol::{
     DiskEntry, FormerAccess, GROUP_DISKS_MAX, LEVEL_SAFE_DEFAULTS, MemberChange, MemberIdentity,
-    MemberShape, MirrorPull, MirrorPulled, MirrorRecord, MirrorStep, NONCE_OF_ANOTHER_DISK,
-    PeerRecord, RefusalKind, check_disk_name, digest,
+    MemberShape, MirrorPull, MirrorPulled, MirrorRecord, MirrorStep, PeerRecord, RefusalKind,
+    check_disk_name, digest,
 };
 
 use super::Mirrors;
@@ -108,8 +108,8 @@ impl Mirrors {
         if !rest.is_empty() && rest.iter().all(|member| left_out.contains(&member.name)) {
             let (name, peer) = (&mirror.name, &mirror.peer);
             return Err(AdminError::invalid(format!(
-                "{peer} has left out all disks that would remain in mirror {name}: wait until \
-                 it has copied one"
+                "all disks that would remain in mirror {name} are left out: wait until {peer} \
+                 has copied one"
             )));
         }
         let step = MirrorStep::RemoveMembers(removed);
@@ -177,7 +177,7 @@ impl Mirrors {
                 .create_standby(peer, shape, first_nonce ^ attempt)
                 .await
             {
-                Err(error) if error.text().contains(NONCE_OF_ANOTHER_DISK) => continue,
+                Err(AdminError::Refused(RefusalKind::NONCE_TAKEN, _)) => continue,
                 created => created?,
             };
             let entry = match self.lookup.entry(disk).await {

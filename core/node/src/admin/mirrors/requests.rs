@@ -248,7 +248,10 @@ impl Mirrors {
 
     /// The root refuses a repeated proposal, so only the record tells whether the point was taken.
     async fn sync_mirror(&self, mirror: &MirrorRecord, id: PointId) -> Result<(), AdminError> {
-        let taken = self.take_new_point(mirror, id).await;
+        let taken = match self.take_new_point(mirror, id).await {
+            Ok(false) => Box::pin(self.sync_the_others(mirror, id)).await,
+            taken => taken.map(drop),
+        };
         if taken.is_err()
             && let Ok(Some(now)) = self.lookup.mirror(mirror.id).await
             && now.point(id).is_some()
@@ -256,6 +259,18 @@ impl Mirrors {
             return Ok(());
         }
         taken
+    }
+
+    /// Takes the point without the members that have been left out since `seen` was read.
+    async fn sync_the_others(&self, seen: &MirrorRecord, id: PointId) -> Result<(), AdminError> {
+        let now = self.lookup.mirror(seen.id).await?;
+        match now.filter(|now| now.revision == seen.revision) {
+            Some(now) if self.take_new_point(&now, id).await? => Ok(()),
+            _ => Err(AdminError::TryAgain(format!(
+                "mirror {} was changed meanwhile",
+                seen.name
+            ))),
+        }
     }
 
     async fn demote(&self, mirror: &MirrorRecord, nonce: u64) -> Result<(), AdminError> {

@@ -104,6 +104,41 @@ impl SnapshotSpec {
     }
 }
 
+/// Why snapshots were not taken.
+pub(in crate::admin) struct SnapshotFailure {
+    pub(in crate::admin) error: AdminError,
+    /// The disks that could not be paused although others could, each with its cause.
+    pub(in crate::admin) obstacles: BTreeMap<VirtualDiskId, AdminError>,
+}
+
+impl From<AdminError> for SnapshotFailure {
+    fn from(error: AdminError) -> Self {
+        let obstacles = BTreeMap::new();
+        Self { error, obstacles }
+    }
+}
+
+impl From<SnapshotFailure> for AdminError {
+    fn from(failure: SnapshotFailure) -> Self {
+        failure.error
+    }
+}
+
+/// The `answers` of the `holders`, if none has failed.
+fn all_succeeded<T>(
+    holders: &[HolderRef],
+    answers: Vec<Result<T, AdminError>>,
+) -> Result<Vec<T>, SnapshotFailure> {
+    let failed = (holders.iter().zip(&answers))
+        .filter_map(|(holder, answer)| Some((holder.disk, answer.as_ref().err()?.clone())));
+    let mut obstacles = BTreeMap::from_iter(failed);
+    if holders.iter().all(|it| obstacles.contains_key(&it.disk)) {
+        obstacles.clear();
+    }
+    let all: Result<_, _> = answers.into_iter().collect();
+    all.map_err(|error| SnapshotFailure { error, obstacles })
+}
+
 /// What a reply other than the expected one means for the attempt.
 fn failure(holder: &HolderRef, reply: HolderReply) -> AdminError {
     let cause = match reply {
@@ -138,18 +173,26 @@ impl Snapshots {
     /// Takes the snapshots, or returns those that an earlier request with this nonce took.
     pub(in crate::admin) async fn take_snapshots(
         self: &Arc<Self>,
-        mut wanted: SnapshotSpec,
+        wanted: SnapshotSpec,
     ) -> Result<Vec<SnapshotReport>, AdminError> {
+        Ok(self.take_or_blame(wanted).await?)
+    }
+
+    /// As [`Self::take_snapshots`], and a failure names the disks that caused it.
+    pub(in crate::admin) async fn take_or_blame(
+        self: &Arc<Self>,
+        mut wanted: SnapshotSpec,
+    ) -> Result<Vec<SnapshotReport>, SnapshotFailure> {
         wanted.check().map_err(AdminError::invalid)?;
         let give_up = self.env.now() + RETRY_WINDOW;
         let (mut backoff, mut unknown) = (Backoff::new(BACKOFF_FIRST, BACKOFF_MAX), None);
-        let error = loop {
-            let error = match self.attempt_snapshots(&mut wanted).await {
+        let failure = loop {
+            let failure = match self.attempt_snapshots(&mut wanted).await {
                 Ok(records) => return Ok(wanted.reports(&records)),
-                Err(error) => error,
+                Err(failure) => failure,
             };
-            match &error {
-                AdminError::Refused(..) => break error,
+            match &failure.error {
+                AdminError::Refused(..) => break failure,
                 AdminError::Unknown(text) => unknown = Some(text.clone()),
                 AdminError::TryAgain(_) => {}
             }
@@ -157,17 +200,17 @@ impl Snapshots {
             let random = self.env.random("snapshot-backoff").bits();
             let retry_at = self.env.now() + backoff.next_jittered(random);
             if retry_at >= give_up {
-                break error;
+                break failure;
             }
             self.env.sleep_until(retry_at).await;
         };
-        Err(unknown.map_or(error, AdminError::Unknown))
+        Err(unknown.map_or(failure, |text| AdminError::Unknown(text).into()))
     }
 
     async fn attempt_snapshots(
         self: &Arc<Self>,
         wanted: &mut SnapshotSpec,
-    ) -> Result<Vec<SnapshotRecord>, AdminError> {
+    ) -> Result<Vec<SnapshotRecord>, SnapshotFailure> {
         let looks = (wanted.disks.iter()).map(|disk| self.look_before_snapshot(wanted, disk));
         let (disks, existing): (Vec<_>, Vec<_>) = try_join_all(looks).await?.into_iter().unzip();
         for ((_, id), record) in wanted.disks.iter_mut().zip(&disks) {
@@ -181,7 +224,7 @@ impl Snapshots {
         }
         if let Some(taken) = wanted.reports(&others).first() {
             let text = format!("snapshot {}@{} exists", taken.disk, wanted.name);
-            return Err(AdminError::Refused(RefusalKind::EXISTS, text));
+            return Err(AdminError::Refused(RefusalKind::EXISTS, text).into());
         }
         let holders = try_join_all(disks.iter().map(|disk| self.holders.holders_of(disk))).await?;
         let holders = holders.concat();
@@ -215,22 +258,20 @@ impl Snapshots {
         wanted: &SnapshotSpec,
         disks: &[DiskRecord],
         mut holders: Vec<HolderRef>,
-    ) -> Result<Vec<SnapshotRecord>, AdminError> {
+    ) -> Result<Vec<SnapshotRecord>, SnapshotFailure> {
         let prepared = self.prepare_all(&mut holders).await;
         // A mirror's next attempt follows at once, and large disks would be fenced all over again.
         if prepared.iter().any(Result::is_err) && wanted.point.is_none() {
             let ready = holders.iter().zip(&prepared).filter(|(_, one)| one.is_ok());
             join_all(ready.map(|(holder, _)| self.holders.release_at(holder))).await;
         }
-        prepared.into_iter().collect::<Result<(), _>>()?;
+        all_succeeded(&holders, prepared)?;
         let propose = |paused| {
             self.cluster
                 .command(wanted.command(paused, self.env.cluster_time().latest))
         };
-        match self
-            .while_paused(wanted.owner, disks, holders, propose)
-            .await?
-        {
+        let outcome = self.while_paused(wanted.owner, disks, holders, propose);
+        let taken = match outcome.await? {
             RootOutcome::Snapshots(SnapshotOutcome::Snapshots(records)) => Ok(records),
             RootOutcome::Snapshots(SnapshotOutcome::NotQuiescent) => Err(AdminError::TryAgain(
                 "a disk was attached anew, or an earlier writer is not fenced in every shard yet"
@@ -245,7 +286,8 @@ impl Snapshots {
             }
             RootOutcome::Refused(refusal) => Err(refusal.into()),
             other => Err(unexpected(&other)),
-        }
+        };
+        Ok(taken?)
     }
 
     /// Pauses `disks` at their prepared `holders`, runs `act` with the generations under which they
@@ -256,7 +298,7 @@ impl Snapshots {
         disks: &[DiskRecord],
         mut holders: Vec<HolderRef>,
         act: impl FnOnce(Vec<(VirtualDiskId, Generation)>) -> F,
-    ) -> Result<T, AdminError> {
+    ) -> Result<T, SnapshotFailure> {
         let mut generations = BTreeMap::new();
         for disk in disks.iter().filter(|disk| disk.policy.clustered) {
             // Read again: preparing may have attached it.
@@ -267,14 +309,12 @@ impl Snapshots {
         }
         let nonce = self.env.random("pause-nonce").bits();
         let paused = join_all(holders.iter().map(|holder| self.pause(holder, nonce))).await;
-        let paused: Result<Vec<_>, _> = paused.into_iter().collect();
-        let outcome = match paused.and_then(|paused| agreed(disks, generations, paused)) {
-            Ok(paused) => match self.check_still_ordinary(owner, disks, &paused).await {
-                Ok(()) => act(paused).await,
-                Err(error) => Err(error),
-            },
-            Err(error) => Err(error),
+        let acting = async {
+            let paused = agreed(disks, generations, all_succeeded(&holders, paused)?)?;
+            self.check_still_ordinary(owner, disks, &paused).await?;
+            Ok(act(paused).await?)
         };
+        let outcome = acting.await;
         let resume = |holder| {
             self.holders
                 .ask_holder(holder, HolderAction::Resume { nonce }, PAUSE_TIMEOUT)

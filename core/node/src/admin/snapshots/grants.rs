@@ -49,6 +49,8 @@ impl Snapshots {
         let prepared = self.prepare_all(&mut holders).await;
         prepared.into_iter().collect::<Result<(), _>>()?;
         let nothing = |_| std::future::ready(Ok(()));
-        self.while_paused(owner, &[record], holders, nothing).await
+        Ok(self
+            .while_paused(owner, &[record], holders, nothing)
+            .await?)
     }
 }

@@ -22,7 +22,7 @@ use hedgerow_protocol::{
     SnapshotRecord, SnapshotReply, SnapshotReport, SnapshotRequest,
 };
 
-pub(super) use self::create::SnapshotSpec;
+pub(super) use self::create::{SnapshotFailure, SnapshotSpec};
 pub(super) use self::point::{Occasion, PointTarget};
 use self::revert::Revert;
 pub(super) use self::scheduler::queue::{JobQueue, SnapshotJob};

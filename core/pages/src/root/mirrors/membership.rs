@@ -10,7 +10,7 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::MirrorRole::{Demoted, Secondary};
 use hedgerow_protocol::{
     LEVEL_SAFE_DEFAULTS, LeftOut, MemberEntry, MemberIdentity, MemberKind, MirrorMember,
-    MirrorRecord, PointId, RefusalKind,
+    MirrorRecord, NewSnapshots, PointId, RefusalKind,
 };
 
 use super::{members, require, roles, shapes};
@@ -69,6 +69,7 @@ pub(super) fn remove(
         for member in &leaving {
             leave(state, index, mirror, member.disk)?;
         }
+        unlist_removed(mirror);
     } else {
         require_follower(mirror)?;
         remove_standbys(state, index, mirror, &leaving)?;
@@ -85,6 +86,9 @@ pub(super) fn leave_out(
     left_out: &LeftOut,
     standby: Option<VirtualDiskId>,
 ) -> Result<(), Stop> {
+    if mirror.is_serving() && standby.is_none() {
+        return spare(state, index, mirror, left_out);
+    }
     require_follower(mirror)?;
     // A round that has finished meanwhile has not raised the revision.
     let mut entries = mirror.entries();
@@ -103,10 +107,57 @@ pub(super) fn leave_out(
     Ok(())
 }
 
-/// After a round: the members that it has copied are no longer left out.
-pub(super) fn note_copied(mirror: &mut MirrorRecord) {
-    let (entries, mut rest) = (mirror.entries(), mirror.left_out().members().to_vec());
+/// `LeaveOut` at the primary. A member that is in a point is removed and added again under a new
+/// identity, so that no round takes a copy from before the gap as its base.
+fn spare(
+    state: &mut dyn Update,
+    index: u64,
+    mirror: &mut MirrorRecord,
+    left_out: &LeftOut,
+) -> Result<(), Stop> {
+    require(mirror, mirror.can_spare_all(left_out))?;
+    let mut listed = left_out.members().to_vec();
+    for member in &mut listed {
+        let entry = mirror.entry_from(member.identity.number);
+        let Some(entry) = entry.filter(|it| mirror.points.iter().any(|point| it.is_in(point)))
+        else {
+            continue;
+        };
+        for point in &mirror.points {
+            points::delete_snapshot(state, index, point, entry.member.disk)?;
+        }
+        member.identity.nonce = member.identity.nonce.wrapping_add(1);
+        mirror.remove_member(entry.member.disk);
+        mirror.add_members([(entry.member, member.identity)]);
+    }
+    mirror.set_left_out(&LeftOut::new(listed));
+    Ok(())
+}
+
+/// The members that the point `new` lacks. They must be listed, and a final point lacks none.
+pub(super) fn absent_from(
+    mirror: &MirrorRecord,
+    new: &NewSnapshots,
+) -> Result<Vec<VirtualDiskId>, Stop> {
+    let (mut absent, listed) = (mirror.entries(), mirror.left_out());
+    absent.retain(|it| new.disks.iter().all(|(disk, _)| *disk != it.member.disk));
+    let is_spared = |it: &MemberEntry| mirror.is_serving() && listed.get(it.identity).is_some();
+    require(mirror, absent.iter().all(is_spared))?;
+    Ok(absent.iter().map(|it| it.member.disk).collect())
+}
+
+/// After a new point: the members that it includes are no longer left out.
+pub(super) fn note_included(mirror: &mut MirrorRecord) {
+    let (mut entries, mut rest) = (mirror.entries(), mirror.left_out().members().to_vec());
+    entries.retain(|it| mirror.points.last().is_some_and(|point| it.is_in(point)));
     rest.retain(|member| entries.iter().all(|it| it.identity != member.identity));
+    mirror.set_left_out(&LeftOut::new(rest));
+}
+
+/// A primary lists only its own members as left out.
+fn unlist_removed(mirror: &mut MirrorRecord) {
+    let (entries, mut rest) = (mirror.entries(), mirror.left_out().members().to_vec());
+    rest.retain(|member| entries.iter().any(|it| it.identity == member.identity));
     mirror.set_left_out(&LeftOut::new(rest));
 }
 

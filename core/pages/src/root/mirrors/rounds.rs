@@ -70,11 +70,16 @@ pub(super) fn take(
             format!("mirror {name} has {limit} points already: wait for {peer} to copy one");
         return Err(refusal(RefusalKind::QUOTA_EXCEEDED, message));
     }
-    let (outcome, point) = points::take(state, mirror, (id, as_of), new)?;
-    if is_final && point.is_some() {
-        mirror.role = Demoted(Some(id));
+    let absent = membership::absent_from(mirror, new)?;
+    let (outcome, point) = points::take(state, mirror, (id, as_of), new, &absent)?;
+    if let Some(point) = point {
+        if is_final {
+            mirror.role = Demoted(Some(id));
+        }
+        mirror.points.push(point);
+        mirror.note_absent(&absent);
+        membership::note_included(mirror);
     }
-    mirror.points.extend(point);
     Ok(outcome)
 }
 
@@ -184,13 +189,13 @@ pub(super) fn finish(
         mirror,
         run == mirror.run && mirror.round.is_some() && is_complete,
     )?;
-    let (outcome, point) = points::take(state, mirror, (round.point, round.as_of), new)?;
+    let (outcome, point) = points::take(state, mirror, (round.point, round.as_of), new, &[])?;
     if let Some(point) = point {
         points::retain(state, index, mirror, |_| false)?;
         mirror.points.push(point);
         (mirror.round, mirror.last_round) = (None, Some(round.totals));
         mirror.contents = MirrorContents::default();
-        membership::note_copied(mirror);
+        membership::note_included(mirror);
     }
     Ok(outcome)
 }

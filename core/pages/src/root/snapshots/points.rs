@@ -23,14 +23,17 @@ pub(in crate::root) fn snapshot(
     Ok(owned_snapshot(view, point.snapshot_of(disk), None)?.1)
 }
 
-/// Snapshots the members. Returns a point unless they were not paused, or this is a repeat.
+/// Snapshots the members that are not `absent`. Returns a point unless they were not paused, or
+/// this is a repeat.
 pub(in crate::root) fn take(
     state: &mut dyn Update,
     mirror: &MirrorRecord,
     (id, as_of): (PointId, WallTime),
     new: &NewSnapshots,
+    absent: &[VirtualDiskId],
 ) -> Result<(RootOutcome, Option<MirrorPoint>), Stop> {
     let members = mirror.members.iter().map(|member| member.disk);
+    let members = members.filter(|disk| !absent.contains(disk));
     if !members.eq(new.disks.iter().map(|(disk, _)| *disk)) {
         return Err(invalid("a point is of all disks of its mirror").into());
     }

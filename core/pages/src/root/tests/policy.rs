@@ -165,6 +165,19 @@ fn a_degraded_cluster_accepts_a_change_that_asks_nothing_more_of_it() {
 }
 
 #[test]
+fn a_disk_that_cannot_be_placed_has_its_case_once_every_node_knows_it() {
+    use hedgerow_protocol::{LEVEL_SAFE_DEFAULTS, RefusalKind, RootRefusal};
+    let mut root = cluster(3, "a1 a2 a3 b1");
+    let refusal = root.refused(new_disk(RackAware, "b"));
+    assert!(matches!(refusal, RootRefusal::Invalid { .. }));
+    let feature_level = LEVEL_SAFE_DEFAULTS;
+    root.run(RootCommand::Finalise { feature_level });
+    let refusal = root.refused(new_disk(RackAware, "b"));
+    let case = RefusalKind::CANNOT_PLACE;
+    assert!(matches!(refusal, RootRefusal::Coded { kind, .. } if kind == case));
+}
+
+#[test]
 fn a_new_disk_names_data_centres_that_fit_its_rule_and_the_cluster() {
     let mut root = cluster(3, "a1 a2 a3 b1 c1");
     for (rule, named, expected) in [

@@ -291,3 +291,45 @@ fn standbys_go_to_the_trash_as_of_their_last_point() {
     assert_eq!((back.disk, back.size_bytes), (disks[0].disk, 10 * GIB));
     assert!(!root.is_standby("a"));
 }
+
+#[test]
+fn a_primary_leaves_out_only_a_member_of_which_the_secondary_has_no_copy() {
+    use hedgerow_protocol::{LEVEL_SAFE_DEFAULTS, LeftOut, LeftOutMember, TAG_FOLLOWS_MEMBERS};
+    let (mut root, [a, b]) = mirrored(true);
+    let feature_level = LEVEL_SAFE_DEFAULTS;
+    root.run(RootCommand::Finalise { feature_level });
+    root.secondary_has(1);
+    let identity = root.mirror().entries()[1].identity;
+    let member = LeftOutMember {
+        identity,
+        name: b.name,
+        cause: "no key".into(),
+        retry_at: WallTime(0),
+        lacks_room: false,
+    };
+    let leave_out = MirrorStep::LeaveOut(LeftOut::new(vec![member]), None);
+    let new = root.paused(&[&a], "mirror-2");
+    let take = MirrorStep::TakePoint(PointId(2), WallTime(0), new);
+    for step in [&leave_out, &take] {
+        assert_eq!(root.kind(root.proposal(step.clone())), RefusalKind::CHANGED);
+    }
+
+    let lacks_b = |root: &mut Root, round| {
+        let mut observed = root.mirror().observed;
+        let peer = observed.peer.as_mut().unwrap();
+        peer.extensions.set(TAG_FOLLOWS_MEMBERS, vec![0, 0]);
+        (peer.round, observed.sequence) = (round, observed.sequence + 1);
+        root.step(MirrorStep::Observe(observed));
+    };
+    lacks_b(&mut root, Some(RoundTotals::default()));
+    let while_copying = root.proposal(leave_out.clone());
+    assert_eq!(root.kind(while_copying), RefusalKind::CHANGED);
+    lacks_b(&mut root, None);
+    root.step(leave_out);
+    root.records(root.proposal(take));
+    let mirror = root.mirror();
+    assert_ne!(mirror.entries()[1].identity, identity);
+    assert_eq!(mirror.left_out_names(), ["b"]);
+    assert!((mirror.points.iter()).all(|it| mirror.members_in(it).len() == 1));
+    assert!(!mirror.has_changed_since(&mirror.points[1]));
+}
