@@ -34,7 +34,7 @@ pub(super) async fn run(sites: Sites, side: usize) {
             let record = shown.map(|it| it.record).unwrap_or_default();
             spared = sites.plan.members();
             spared.retain(|member| record.members.iter().all(|it| it.name != member.name()));
-            is_first_copy = record.points.is_empty() || !record.is_complete();
+            is_first_copy = !spared.is_empty() || record.points.is_empty() || !record.is_complete();
         }
         let turn = sites.turns[side].lock().await;
         let (own, seed) = (sites.clone(), random.bits());

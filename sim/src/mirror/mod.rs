@@ -53,6 +53,7 @@ const REVERTED_ROUND: &str = "reverted round";
 const RESYNC: &str = "resync";
 const ADDED_MEMBER: &str = "added member";
 const LEFT_OUT_MEMBER: &str = "omitted member";
+const RELEASED_MEMBER: &str = "released member";
 const GUARDED_ROUND: &str = "guarded round";
 const ROUND_WITHOUT_ROOM: &str = "roomless round";
 const UNDELETED_COPY: &str = "undeleted standby";
@@ -74,6 +75,7 @@ pub fn counts(report: &Report) -> String {
         RESYNC,
         ADDED_MEMBER,
         LEFT_OUT_MEMBER,
+        RELEASED_MEMBER,
         GUARDED_ROUND,
         ROUND_WITHOUT_ROOM,
         UNDELETED_COPY,

@@ -20,10 +20,11 @@ use super::{
     FAILOVER, FORCED_FAILOVER, MIRROR, RESYNC, REVERTED_ROUND, SECOND, SIDES, Sites, clients, text,
 };
 use crate::scenario::Failure;
+use crate::world::FaultAction;
 
 const PROMOTE: MirrorAction = MirrorAction::Promote { force: false };
 /// The window of a cut that has every acknowledged write.
-const COMPLETE: RangeInclusive<u64> = END..=END;
+pub(super) const COMPLETE: RangeInclusive<u64> = END..=END;
 /// An interval that no run reaches.
 const HOUR_MS: u64 = 3_600_000;
 
@@ -91,7 +92,10 @@ impl Operator<'_> {
                 .env
                 .spawn("oracle", oracle::inspect(sites.clone(), side));
         }
-        let is_copied = |it: &MirrorRecord| !it.points.is_empty() && it.is_complete();
+        let is_copied = |it: &MirrorRecord| {
+            let has_all = it.members.len() == sites.plan.members().len();
+            has_all && !it.points.is_empty() && it.is_complete()
+        };
         sites.wait(1, "the first point", is_copied).await.map(drop)
     }
 
@@ -127,6 +131,7 @@ impl Operator<'_> {
             Episode::ContestedFailover => Box::pin(self.fail_over(true)).await,
             Episode::ForcedFailover => Box::pin(self.force()).await,
             Episode::ChangeMembers => Box::pin(self.change_members()).await,
+            Episode::ReleaseMember => Box::pin(self.release_member()).await,
             Episode::Guard => Box::pin(self.guard()).await,
             Episode::FullSecondary => Box::pin(self.fill_secondary()).await,
             Episode::FullResync => {
@@ -227,7 +232,7 @@ impl Operator<'_> {
         Ok(())
     }
 
-    async fn fail_over(&mut self, is_contested: bool) -> Result<(), Failure> {
+    pub(super) async fn fail_over(&mut self, is_contested: bool) -> Result<(), Failure> {
         let (sites, old, new) = (self.sites, self.primary, 1 - self.primary);
         self.demote(old).await?;
         self.begin_tenure(new);
@@ -292,6 +297,22 @@ impl Operator<'_> {
             true => sites.separate(&mut self.random),
             false => Vec::new(),
         };
+        let (is_whole, has_common_point) = Box::pin(self.split_brain(repairs)).await?;
+        self.primary = if self.random.chance(3, 4) && is_whole {
+            new
+        } else {
+            old
+        };
+        self.resync_loser(has_common_point).await
+    }
+
+    /// Promotes the secondary by force, and then applies `repairs`. Returns whether it has all
+    /// members, and whether the clusters have a common point.
+    pub(super) async fn split_brain(
+        &mut self,
+        repairs: Vec<FaultAction>,
+    ) -> Result<(bool, bool), Failure> {
+        let (sites, old, new) = (self.sites, self.primary, 1 - self.primary);
         let before = sites.wait(new, "an answer", |_| true).await?.contents;
         self.begin_tenure(new);
         sites
@@ -327,16 +348,11 @@ impl Operator<'_> {
                 })
                 .await?;
         }
-        self.primary = if self.random.chance(3, 4) && is_whole {
-            new
-        } else {
-            old
-        };
         // A full copy that was under way had given up the common point.
-        self.resync_loser(!before.may_replace).await
+        Ok((is_whole, !before.may_replace))
     }
 
-    async fn resync_loser(&mut self, has_common_point: bool) -> Result<(), Failure> {
+    pub(super) async fn resync_loser(&mut self, has_common_point: bool) -> Result<(), Failure> {
         let (sites, loser, full) = (self.sites, 1 - self.primary, self.random.chance(1, 5));
         sites.with(|state| state.faults_left = sites.plan.faults);
         self.demote(loser).await?;

@@ -30,6 +30,8 @@ pub(super) enum Episode {
     FullResync,
     /// Removes a member and adds it again, sometimes with a forced failover during its first copy.
     ChangeMembers,
+    /// Adds a member just before a forced failover, so that the loser's resync releases it.
+    ReleaseMember,
     /// Protects a disk and its standby, and shrinks the disk.
     Guard,
     FullSecondary,
@@ -111,6 +113,7 @@ impl Mirroring {
         for episode in [Episode::ChangeMembers, upkeep] {
             episodes.insert(random.index(episodes.len() + 1), episode);
         }
+        episodes.push(Episode::ReleaseMember);
         let nodes = [(); 2].map(|()| [1, 1, 2, 3, 3][random.index(5)]);
         Self {
             nodes,

@@ -1,14 +1,15 @@
-//! The operator's episodes that keep the roles: changes of members, guards, and a full secondary.
+//! The operator's episodes of upkeep: changes of members, guards, and a full secondary.
 
 use hedgerow_admin::DiskChange;
 use hedgerow_protocol::{MemberChange, MirrorAction, MirrorRecord, MirrorRequest, MirrorState};
 
 use super::model::{END, Member};
 use super::mount::BLOCKS;
-use super::operator::Operator;
+use super::operator::{COMPLETE, Operator};
 use super::oracle::judge;
 use super::{
-    ADDED_MEMBER, GUARDED_ROUND, LEFT_OUT_MEMBER, ROUND_WITHOUT_ROOM, SECOND, SIDES, Sites, text,
+    ADDED_MEMBER, GUARDED_ROUND, LEFT_OUT_MEMBER, RELEASED_MEMBER, ROUND_WITHOUT_ROOM, SECOND,
+    SIDES, Sites, text,
 };
 use crate::scenario::Failure;
 use crate::world::{DiskFaults, FaultAction};
@@ -67,6 +68,57 @@ impl Operator<'_> {
             }
             Box::pin(self.force()).await?;
         }
+        self.await_copy(member).await
+    }
+
+    /// Promotes the secondary while it lacks a new member. The former primary's resync must release
+    /// that member with all of its writes. After a failback the member is added again.
+    pub(super) async fn release_member(&mut self) -> Result<(), Failure> {
+        let (sites, old, new) = (self.sites, self.primary, 1 - self.primary);
+        let members = sites.plan.members();
+        let member = members[self.random.index(members.len())];
+        let before = sites.catch_up(old).await?.members;
+        let standby = before.iter().find(|it| it.name == member.name());
+        let standby = standby.expect("the secondary has caught up").disk;
+        sites.set_absent(new, Some(member)).await;
+        (sites.change_members(old, MirrorRequest::RemoveMembers, member)).await?;
+        sites
+            .wait(new, "the removal", |it| !has(it, member))
+            .await?;
+        sites.delete_copy(new, member, standby).await?;
+        sites.catch_up(old).await?;
+
+        let repairs = sites.separate(&mut self.random);
+        (sites.change_members(old, MirrorRequest::AddMembers, member)).await?;
+        let (is_whole, has_common_point) = Box::pin(self.split_brain(repairs)).await?;
+        self.primary = new;
+        // The end of another fault may have repaired the link in time for a first copy.
+        if is_whole {
+            return self.resync_loser(has_common_point).await;
+        }
+        sites.set_absent(old, Some(member)).await;
+        let written = sites.tenure(old);
+        self.resync_loser(has_common_point).await?;
+        sites.catch_up(new).await?;
+        let kept = sites.read_members(old, vec![member], "").await?;
+        let what = format!(
+            "{} in {} after its release by a resync",
+            member.name(),
+            SIDES[old]
+        );
+        judge(("mirror-members", &what), &kept, &written, &COMPLETE)?;
+        sites.mark(RELEASED_MEMBER);
+
+        Box::pin(self.fail_over(false)).await?;
+        sites.with(|state| state.tenures[state.sides[old].tenure].base.extend(kept));
+        sites.set_absent(old, None).await;
+        (sites.change_members(old, MirrorRequest::AddMembers, member)).await?;
+        self.await_copy(member).await
+    }
+
+    /// Waits until the secondary has a copy of the added `member`, which its reads then include.
+    async fn await_copy(&self, member: Member) -> Result<(), Failure> {
+        let sites = self.sites;
         let is_copied = |it: &MirrorRecord| has(it, member) && it.is_complete();
         sites
             .wait(1 - self.primary, "the new member", is_copied)
