@@ -1,7 +1,7 @@
 //! Every process test: what it shows, which files it covers, and what it needs.
 
 use super::{
-    Scenario, admin, alerts, ansible, api, applications, backup, cache, chap, checks, closed,
+    Scenario, admin, aged, alerts, ansible, api, applications, backup, cache, chap, checks, closed,
     corruption, counter, dead_host, dev, doctor, drivers, drives, erasure, guards, install, kms,
     late_import, late_writes, lifecycle, loss, memory, metrics, mirror, nbd, nfs, nodes, nvme,
     old_store, overwrite, ownership, pair, paths, pools, process, proxmox, rack, rot, s3, scrub,
@@ -257,6 +257,9 @@ pub(super) const USUAL: &[Scenario] = &[
 
 /// What `cargo xtask ci --long` adds.
 pub(super) const LONG: &[Scenario] = &[
+    Scenario::new("aged", aged::tell)
+        .claims("fio verifies an aged disk on pools that are 80 % full, through kill -9 and power cuts")
+        .covers("xtask/src/e2e/aged.rs disk/ core/hblock/ core/proxy/src/compaction/").heavy(),
     Scenario::new("ansible", ansible::tell)
         .claims("the Ansible collection builds, extends and upgrades a cluster over SSH, and logs no secret")
         .covers("xtask/src/e2e/ansible.rs integrations/ansible/ tests/ansible/").heavy(),

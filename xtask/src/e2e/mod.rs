@@ -4,6 +4,7 @@
 //! which is removed when the scenario passes and kept for a look when it does not.
 
 mod admin;
+pub(crate) mod aged;
 mod alerts;
 mod ansible;
 pub(crate) mod api;
