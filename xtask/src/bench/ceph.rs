@@ -12,6 +12,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
+use super::cluster::DISK;
 use super::figures::{Figures, Role, Target};
 use super::fio::Disk;
 use super::meter::measure;
@@ -24,6 +25,10 @@ use crate::cluster::free_ports;
 use crate::run::Background;
 
 pub(super) const OSDS: u64 = 3;
+/// An OSD's file has a multiple of this size.
+pub(super) const OSD_STEP_BYTES: u64 = 16 << 20;
+/// RocksDB's own file, where it has one. Its write-ahead log alone takes up to 1 GiB.
+pub(super) const DATABASE_BYTES: u64 = 2 << 30;
 const KEYRING: &str = "keyring";
 /// radosgw keeps objects here, and creates the pool unless it exists.
 const DATA_POOL: &str = "default.rgw.buckets.data";
@@ -55,10 +60,11 @@ impl Ceph {
 
     /// Starts the cluster, and fills what the plan's protocols are compared with.
     pub(super) fn start(parent: &Path, plan: &Plan) -> anyhow::Result<Ceph> {
-        let (mut ceph, gateway_port) = Ceph::start_empty(parent, OSDS, Ceph::osd_bytes(plan))?;
+        let (mut ceph, gateway_port) =
+            Ceph::start_empty(parent, OSDS, &[("block", Ceph::osd_bytes(plan))])?;
         if plan.has_blocks() {
             ceph.create_pool(plan.size_bytes)?;
-            image().prepare(&ceph.folder, plan)?;
+            image(DISK).fill(&ceph.folder, plan.size_bytes)?;
         }
         for reach in Reach::THIN.into_iter().filter(|one| plan.has(*one)) {
             let (names, bytes) = reach.thin_disks();
@@ -70,17 +76,20 @@ impl Ceph {
         Ok(ceph)
     }
 
-    /// Starts a cluster that has only a full image.
+    /// Starts a cluster that has only an empty image. RocksDB has a file of its own, so all of
+    /// `osd_bytes` is for data.
     pub(super) fn with_image(parent: &Path, osd_bytes: u64, bytes: u64) -> anyhow::Result<Ceph> {
-        let (ceph, _) = Ceph::start_empty(parent, OSDS, osd_bytes)?;
+        let files = [("block", osd_bytes), ("block.db", DATABASE_BYTES)];
+        let (ceph, _) = Ceph::start_empty(parent, OSDS, &files)?;
+        // Ceph counts all of RocksDB's file as used, and would refuse writes early.
+        ceph.tool("ceph osd set-full-ratio 1")?;
         ceph.create_pool(bytes)?;
-        image().fill(&ceph.folder, bytes)?;
         Ok(ceph)
     }
 
     /// Starts six OSDs and a gateway whose data pool has 4+2. Its index keeps three copies.
     pub(super) fn with_erasure(parent: &Path, osd_bytes: u64) -> anyhow::Result<(Ceph, Gateway)> {
-        let (mut ceph, port) = Ceph::start_empty(parent, 6, osd_bytes)?;
+        let (mut ceph, port) = Ceph::start_empty(parent, 6, &[("block", osd_bytes)])?;
         // ISA-L is faster than the default plugin, but is not built for every processor.
         let plugin = if cfg!(target_arch = "x86_64") {
             "isa"
@@ -99,8 +108,8 @@ impl Ceph {
         Ok((ceph, gateway))
     }
 
-    /// Also returns the port for a gateway.
-    fn start_empty(parent: &Path, osds: u64, osd_bytes: u64) -> anyhow::Result<(Ceph, u16)> {
+    /// Each OSD gets `files`, by name and size. Also returns the port for a gateway.
+    fn start_empty(parent: &Path, osds: u64, files: &[(&str, u64)]) -> anyhow::Result<(Ceph, u16)> {
         let mut ceph = Ceph {
             radosgw: None,
             daemons: Vec::new(),
@@ -110,17 +119,17 @@ impl Ceph {
         };
         let ports = free_ports(2)?;
         ceph.start_monitor(ports[0], ports[1])?;
-        ceph.start_osds(osd_bytes)?;
+        ceph.start_osds(files)?;
         Ok((ceph, ports[1]))
     }
 
     /// With an image of `bytes`.
     fn create_pool(&self, bytes: u64) -> anyhow::Result<()> {
         self.tool("ceph osd pool create rbd 32 32")?;
-        self.create_image("bench", bytes)
+        self.create_image(DISK, bytes)
     }
 
-    fn create_image(&self, name: &str, bytes: u64) -> anyhow::Result<()> {
+    pub(super) fn create_image(&self, name: &str, bytes: u64) -> anyhow::Result<()> {
         let size = bytes >> 20;
         self.tool(&format!(
             "rbd create rbd/{name} --size {size} --image-feature layering"
@@ -146,6 +155,18 @@ impl Ceph {
     /// The directory's own path may be too long for a socket's address.
     fn socket(&self, osd: usize) -> String {
         format!("/proc/{}/cwd/osd.{osd}.asok", self.daemons[osd + 1].pid())
+    }
+
+    /// What an OSD's objects take, on average.
+    pub(super) fn allocated_bytes(&self) -> anyhow::Result<u64> {
+        let request = json!({ "prefix": "perf dump", "logger": "bluestore" });
+        let allocated = |osd| {
+            let counters: Value = serde_json::from_str(&ask(&self.socket(osd), &request)?)?;
+            let bytes = counters["bluestore"]["bluestore_allocated"].as_u64();
+            bytes.context("an OSD does not report its allocated bytes")
+        };
+        let all = (0..self.daemons.len() - 1).map(allocated);
+        Ok(all.sum::<anyhow::Result<u64>>()? / self.osds)
     }
 
     /// Such as `16.2.15`.
@@ -178,17 +199,20 @@ impl Ceph {
         self.await_port("Ceph's monitor", port)
     }
 
-    fn start_osds(&mut self, bytes: u64) -> anyhow::Result<()> {
+    fn start_osds(&mut self, files: &[(&str, u64)]) -> anyhow::Result<()> {
         let mut formatting = Vec::new();
         for osd in 0..self.osds {
-            let (name, id, blocks) = (format!("osd.{osd}"), uuid()?, bytes >> 24);
+            let (name, id) = (format!("osd.{osd}"), uuid()?);
             std::fs::create_dir(self.folder.path().join(&name))?;
             // Written in full, so that no measured write waits for the file system to allocate.
-            let mut dd = command(&format!(
-                "dd if=/dev/zero of={name}/block bs=16M count={blocks} oflag=direct"
-            ));
-            let limit = COMMAND_TIMEOUT * u32::try_from(1 + (bytes >> 32))?;
-            self.folder.run_within(&mut dd, limit)?;
+            for (file, bytes) in files {
+                let blocks = bytes / OSD_STEP_BYTES;
+                let mut dd = command(&format!(
+                    "dd if=/dev/zero of={name}/{file} bs={OSD_STEP_BYTES} count={blocks} oflag=direct"
+                ));
+                let limit = COMMAND_TIMEOUT * u32::try_from(1 + (bytes >> 32))?;
+                self.folder.run_within(&mut dd, limit)?;
+            }
             self.tool(&format!("ceph osd new {id} {osd}"))?;
             let mut mkfs = command(&format!("ceph-osd -i {osd} --mkfs --osd-uuid {id}"));
             formatting.push(self.folder.spawn(&format!("mkfs.{osd}"), &mut mkfs)?);
@@ -235,7 +259,7 @@ impl Ceph {
         })
     }
 
-    fn tool(&self, line: &str) -> anyhow::Result<String> {
+    pub(super) fn tool(&self, line: &str) -> anyhow::Result<String> {
         self.folder.run(&mut command(line))
     }
 
@@ -307,15 +331,19 @@ impl System for Ceph {
     }
 }
 
-/// Changes a setting through a daemon's admin socket, which takes far less time than `ceph tell`.
-fn configure(socket: &str, setting: &str, value: u32) -> anyhow::Result<()> {
+/// Asks a daemon through its admin socket, which takes far less time than `ceph tell`.
+fn ask(socket: &str, request: &Value) -> anyhow::Result<String> {
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(COMMAND_TIMEOUT))?;
-    let request = json!({ "prefix": "config set", "var": setting, "val": [value.to_string()] });
     stream.write_all(format!("{request}\0").as_bytes())?;
-    let mut reply = Vec::new();
-    stream.read_to_end(&mut reply)?;
-    let reply = String::from_utf8_lossy(&reply);
+    // The reply's length comes first.
+    stream.read_exact(&mut [0; 4])?;
+    Ok(std::io::read_to_string(stream)?)
+}
+
+fn configure(socket: &str, setting: &str, value: u32) -> anyhow::Result<()> {
+    let request = json!({ "prefix": "config set", "var": setting, "val": [value.to_string()] });
+    let reply = ask(socket, &request)?;
     ensure!(
         reply.contains("\"success\""),
         "cannot set {setting}: {reply}"
@@ -339,20 +367,25 @@ fn command(line: &str) -> Command {
     command
 }
 
-pub(super) fn image() -> Disk {
-    images(Reach::Plain)
+const POOL: [&str; 3] = ["--ioengine=rbd", "--clientname=admin", "--pool=rbd"];
+
+pub(super) fn image(name: &str) -> Disk {
+    let name = format!("--rbdname={name}");
+    confined(Disk::new(&[&POOL[..], &[&name]].concat()))
 }
 
 fn images(reach: Reach) -> Disk {
-    let pool = ["--ioengine=rbd", "--clientname=admin", "--pool=rbd"];
-    let mut disk = match reach {
-        Reach::Plain | Reach::Cold => Disk::new(&[&pool[..], &["--rbdname=bench"]].concat()),
-        Reach::Wide => Disk::new(&[&pool[..], &["--rbdname=wide"]].concat()),
+    match reach {
+        Reach::Plain | Reach::Cold => image(DISK),
+        Reach::Wide => image("wide"),
         Reach::Many | Reach::Spread => {
             let names = reach.thin_disks().0.into_iter();
-            Disk::new(&pool).several(names.map(|name| format!("--rbdname={name}")))
+            confined(Disk::new(&POOL).several(names.map(|name| format!("--rbdname={name}"))))
         }
-    };
+    }
+}
+
+fn confined(mut disk: Disk) -> Disk {
     disk.environment = &ENVIRONMENT;
     disk
 }

@@ -9,15 +9,15 @@ use serde_json::{Value, json};
 
 use super::figures::{Figures, Role, Target};
 use super::fio::Disk;
-use super::load;
 use super::meter::{Client, measure};
 use super::options::Scenario;
 use super::process::{COMMAND_TIMEOUT, Folder, sleep, supervise, wait_for};
 use super::rounds::{Plan, System};
 use super::s3::{BUCKET, Gateway};
 use super::workload::{Protocol, Reach, Workload};
+use super::{load, qemu_img};
 use crate::ci::packages::QEMU_DRIVERS;
-use crate::cluster::Gateway::{Iscsi, Nbd, Nfs, Nvme, S3};
+use crate::cluster::Gateway::{Api, Iscsi, Nbd, Nfs, Nvme, S3};
 use crate::cluster::{self, Node, logs, whole};
 use crate::run::Background;
 
@@ -64,7 +64,7 @@ impl Build {
         self.with.is_none() && self.tuning.is_none()
     }
 
-    /// Only the scenario that needs NFS gets it, since a baseline may lack it.
+    /// Only the scenarios that need NFS or the API get them, since a baseline may lack them.
     fn plan(&self, folder: &Path, scenario: Option<Scenario>) -> cluster::Plan {
         let plan = cluster::Cluster::plan(folder).program(&self.binary);
         let mut plan = plan.nodes(self.nodes).serve(0, &[Iscsi, Nbd, S3]);
@@ -80,6 +80,10 @@ impl Build {
             }
             match scenario {
                 Some(Scenario::Scale) => config.set(json!({ "shards": 1 })),
+                Some(Scenario::Steady) => {
+                    config.serve(&[Api]);
+                    config.pools[0].keys["residence"] = json!("flash");
+                }
                 Some(Scenario::Files) => {
                     config.serve(&[Nfs]);
                     config.set(json!({ "nfs": { "portmapper": "off" } }));
@@ -101,6 +105,8 @@ pub(super) struct Cluster {
     pub(super) folder: Folder,
     build: Build,
     gateway: Option<Gateway>,
+    /// Whether its pools are declared as flash. Its disks then ask for flash, whatever their class.
+    is_flash: bool,
 }
 
 impl Cluster {
@@ -126,6 +132,7 @@ impl Cluster {
             folder,
             build: build.clone(),
             gateway: None,
+            is_flash: scenario == Some(Scenario::Steady),
         };
         cluster.start_nodes()?;
         Ok(cluster)
@@ -155,6 +162,27 @@ impl Cluster {
         self.fixture.kill_all()?;
         self.bridge = None;
         Ok(())
+    }
+
+    /// Raises the capacity of each node's pool, while it serves.
+    pub(super) fn grow_pools(&mut self, capacity_bytes: u64) -> anyhow::Result<()> {
+        let (capacity, mut pools) = (format!("{}MiB", capacity_bytes >> 20), Vec::new());
+        for node in &mut self.fixture.nodes {
+            let name = node.name.clone();
+            node.reconfigure(|config| {
+                config.pools[0].keys["capacity"] = json!(capacity);
+                pools.push((name, config.pools[0].directory.clone()));
+            })?;
+        }
+        for (node, pool) in &pools {
+            self.ask(&["pool", "add", node, pool, "--capacity", &capacity])?;
+        }
+        Ok(())
+    }
+
+    /// The page `/metrics` of the node that the clients use.
+    pub(super) fn metrics(&self, token: &str) -> anyhow::Result<String> {
+        self.fixture.metrics(0, token)
     }
 
     /// Whether every node has printed its `ready` line.
@@ -190,6 +218,7 @@ impl Cluster {
         let arguments = [
             vec!["disk", "create", name, &size],
             self.build.policy_flags(),
+            Vec::from_iter(self.is_flash.then_some("--residence=flash")),
         ];
         self.ask(&arguments.concat()).map(drop)
     }
@@ -266,7 +295,7 @@ impl Cluster {
     pub(super) fn prepare(&mut self, plan: &Plan) -> anyhow::Result<()> {
         self.create_disk(plan.size_bytes)?;
         if plan.has_blocks() {
-            self.nbd(Reach::Plain).prepare(&self.folder, plan)?;
+            self.nbd(Reach::Plain).fill(&self.folder, plan.size_bytes)?;
             self.create_thin_disks(plan)?;
         }
         if plan.protocols.contains(&Protocol::S3) {
@@ -322,12 +351,17 @@ impl Cluster {
     }
 
     pub(super) fn ask_within(&self, arguments: &[&str], limit: Duration) -> anyhow::Result<Value> {
+        let text = (self.folder).run_within(&mut self.command(arguments), limit)?;
+        serde_json::from_str(&text).context(text)
+    }
+
+    /// `hedgerow ARGUMENTS --json`.
+    pub(super) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.build.binary);
         without_credential(&mut command).env_remove("HEDGEROW_LOG");
         command.args(arguments).args(["--json", "--connect"]);
         command.arg(&self.fixture.nodes[0].address);
-        let text = self.folder.run_within(&mut command, limit)?;
-        serde_json::from_str(&text).context(text)
+        command
     }
 }
 
@@ -370,6 +404,9 @@ impl System for Cluster {
         let fio = |disk: Disk| disk.client(workload, plan.size_bytes, plan.seconds);
         let client = match (target.protocol, &self.bridge, &self.gateway) {
             (Protocol::S3, _, Some(gateway)) => gateway.client(workload, plan.seconds),
+            (Protocol::Iscsi, ..) if !workload.is_random() && !plan.has_services => {
+                qemu_img::client(&self.url("iscsi")?, workload, plan.seconds)
+            }
             (Protocol::Iscsi, Some(bridge), _) => {
                 let mut disk = Disk::nbd(&format!("nbd+unix:///?socket={BRIDGE_SOCKET}"));
                 disk.connection_depth = BRIDGE_DEPTH;

@@ -270,8 +270,7 @@ impl Site {
         let result = change()?;
         sleep(MARGIN)?;
         let output = interrupt(writer)?;
-        fio::parse(&output)?;
-        let longest_s = fio::longest_write_s(&output).context("fio timed no write")?;
+        let longest_s = fio::longest_s(&output)?;
         Ok((longest_s, result))
     }
 

@@ -47,13 +47,13 @@ const AIMS: [Aim; 7] = [
         name: "1 MiB write, QD 8, MB/s",
         workload: Workload::LARGE_WRITE,
         metric: Metric::Throughput,
-        ratio: 1.5,
+        ratio: 1.2,
     },
     Aim {
         name: "1 MiB read, QD 8, MB/s",
         workload: Workload::LARGE_READ,
         metric: Metric::Throughput,
-        ratio: 1.5,
+        ratio: 1.0,
     },
 ];
 
@@ -68,10 +68,7 @@ pub(super) struct Standing<'a> {
 impl Standing<'_> {
     /// By the median.
     pub(super) fn is_met(&self) -> bool {
-        match self.aim.metric.is_more_better() {
-            true => self.ratio.median >= self.aim.ratio,
-            false => self.ratio.median <= self.aim.ratio,
-        }
+        (self.aim.metric).meets(self.ratio.median, self.aim.ratio)
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::{Map, Value};
+
 use super::workload::{Protocol, Workload};
 
 /// A figure of a run.
@@ -11,18 +13,22 @@ pub(super) enum Metric {
     Throughput,
     P50,
     P99,
+    Longest,
     ServerCpu,
     ClientCpu,
     Efficiency,
     Switches,
     MachineSwitches,
     DeviceWrites,
+    DeferredWrites,
     DeviceReads,
     Memory,
     ProcessMemory,
     Foreign,
     OtherSystems,
     Settle,
+    Used,
+    Logged,
 }
 
 impl Metric {
@@ -42,18 +48,22 @@ impl Metric {
             Metric::Throughput => ("bytes_per_s", "MB/s"),
             Metric::P50 => ("p50_us", "p50 ms"),
             Metric::P99 => ("p99_us", "p99 ms"),
+            Metric::Longest => ("longest_us", "longest ms"),
             Metric::ServerCpu => ("cpu_us_per_operation", "server µs/op"),
             Metric::ClientCpu => ("client_cpu_us_per_operation", "client µs/op"),
             Metric::Efficiency => ("operations_per_cpu_s", "ops/CPU-s"),
             Metric::Switches => ("context_switches_per_operation", "switches/op"),
             Metric::MachineSwitches => ("machine_switches_per_operation", "all switches/op"),
             Metric::DeviceWrites => ("device_bytes_per_written_byte", "written B/B"),
+            Metric::DeferredWrites => ("deferred_bytes_per_written_byte", "later B/B"),
             Metric::DeviceReads => ("device_bytes_per_read_byte", "read B/B"),
             Metric::Memory => ("peak_memory_mib", "MiB"),
             Metric::ProcessMemory => ("largest_process_mib", "largest MiB"),
             Metric::Foreign => ("foreign_cores", "foreign"),
             Metric::OtherSystems => ("busiest_other_system_cores", "other system"),
             Metric::Settle => ("settle_s", "settled s"),
+            Metric::Used => ("used_percent", "used %"),
+            Metric::Logged => ("logged_percent", "logged %"),
         }
     }
 
@@ -61,7 +71,7 @@ impl Metric {
     pub(super) fn shown(self, value: f64) -> f64 {
         match self {
             Metric::Throughput => value / 1e6,
-            Metric::P50 | Metric::P99 => value / 1e3,
+            Metric::P50 | Metric::P99 | Metric::Longest => value / 1e3,
             _ => value,
         }
     }
@@ -69,6 +79,26 @@ impl Metric {
     pub(super) fn is_more_better(self) -> bool {
         matches!(self, Metric::Rate | Metric::Throughput | Metric::Efficiency)
     }
+
+    /// Whether `value` is as good as `aim`.
+    pub(super) fn meets(self, value: f64, aim: f64) -> bool {
+        match self.is_more_better() {
+            true => value >= aim,
+            false => value <= aim,
+        }
+    }
+
+    /// `aim` with its direction, such as `≥ 4.00`.
+    pub(super) fn bound(self, aim: f64) -> String {
+        let sign = if self.is_more_better() { "≥" } else { "≤" };
+        format!("{sign} {}", number(aim))
+    }
+}
+
+/// A JSON object with the figures' keys.
+pub(super) fn object(values: impl Iterator<Item = (Metric, Value)>) -> Value {
+    let entries = values.map(|(metric, value)| (metric.key().to_owned(), value));
+    Value::Object(Map::from_iter(entries))
 }
 
 /// The figures of one run. What was not measured is absent.
@@ -84,6 +114,14 @@ impl Figures {
 
     pub(super) fn get(&self, metric: Metric) -> Option<f64> {
         self.0.get(&metric).copied()
+    }
+
+    pub(super) fn remove(&mut self, metrics: &[Metric]) {
+        self.0.retain(|metric, _| !metrics.contains(metric));
+    }
+
+    pub(super) fn json(&self) -> Value {
+        object(self.all().map(|(metric, value)| (metric, value.into())))
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = (Metric, f64)> {

@@ -1,5 +1,6 @@
 //! fio as the client of every block protocol: its command lines, and what it reports.
 
+use std::ops::Range;
 use std::process::Command;
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use serde_json::Value;
 
 use super::meter::{Client, Outcome};
 use super::process::{COMMAND_TIMEOUT, Folder};
-use super::rounds::Plan;
 use super::workload::Workload;
 
 /// A pass over a disk that is slower than this hangs.
@@ -17,7 +17,7 @@ const SLOWEST_OPERATIONS_PER_S: u64 = 5;
 /// How fio reaches a disk.
 #[derive(Debug, Clone)]
 pub(super) struct Disk {
-    /// The engine and its options.
+    /// The engine, and options for every run.
     engine: Vec<String>,
     /// If it stands for several disks: the option that names each.
     disks: Vec<String>,
@@ -44,6 +44,18 @@ impl Disk {
     pub(super) fn several(self, disks: impl Iterator<Item = String>) -> Disk {
         let disks = disks.collect();
         Disk { disks, ..self }
+    }
+
+    /// Writes new random bytes each time. Otherwise neighbouring blocks would compress together.
+    pub(super) fn with_new_data(mut self) -> Disk {
+        self.engine.push("--refill_buffers".into());
+        self
+    }
+
+    /// Sends 90 % of the random requests to the first 10 % of the disk.
+    pub(super) fn skewed(mut self) -> Disk {
+        (self.engine).push("--random_distribution=zoned:90/10:10/90".into());
+        self
     }
 
     /// Visits each block of the first `bytes` once. fio's buffers are incompressible.
@@ -84,6 +96,15 @@ impl Disk {
         let mut command = self.command(workload, workload.disk_bytes(bytes));
         command.args(["--time_based", "--norandommap"]);
         command.arg(format!("--runtime={seconds}"));
+        self.client_of(command)
+    }
+
+    /// Runs `workload` once over each block of the first `bytes`.
+    pub(super) fn single_pass(&self, workload: Workload, bytes: u64) -> Client {
+        self.client_of(self.command(workload, bytes))
+    }
+
+    fn client_of(&self, mut command: Command) -> Client {
         // fio creates `meter::STARTED` for this command's output.
         command.arg("--exec_prerun=true");
         for disk in &self.disks {
@@ -110,21 +131,18 @@ impl Disk {
         self.pass(folder, Workload::LARGE_READ, bytes).map(drop)
     }
 
-    /// Fills the disk of `plan`. To age it, each block is written once more, in random order.
-    pub(super) fn prepare(&self, folder: &Folder, plan: &Plan) -> anyhow::Result<()> {
-        if plan.aged_percent.is_none() {
-            return self.fill(folder, plan.size_bytes);
+    /// Writes `range`, which is whole MiB and may be empty.
+    pub(super) fn write_range(&self, folder: &Folder, range: Range<u64>) -> anyhow::Result<()> {
+        if range.is_empty() {
+            return Ok(());
         }
-        let mut passes = [
-            Workload::LARGE_WRITE,
-            Workload::SMALL_WRITES,
-            Workload::LARGE_READ,
-        ]
-        .into_iter();
-        passes.try_for_each(|one| self.pass(folder, one, plan.size_bytes).map(drop))
+        let mut disk = self.clone();
+        disk.engine.push(format!("--offset={}", range.start));
+        let bytes = range.end - range.start;
+        disk.pass(folder, Workload::LARGE_WRITE, bytes).map(drop)
     }
 
-    /// Runs `workload` once over each block of the first `bytes`.
+    /// Runs [`Disk::single_pass`] to its end, without measuring its costs.
     pub(super) fn pass(
         &self,
         folder: &Folder,
@@ -144,9 +162,9 @@ fn json_of(output: &str) -> anyhow::Result<Value> {
     Ok(values.next().context("fio printed no result")??)
 }
 
-/// The time that the slowest write took.
-pub(super) fn longest_write_s(output: &str) -> Option<f64> {
-    Some(json_of(output).ok()?["jobs"][0]["write"]["lat_ns"]["max"].as_f64()? / 1e9)
+/// The time that the slowest request took.
+pub(super) fn longest_s(output: &str) -> anyhow::Result<f64> {
+    Ok(parse(output)?.longest_us.context("fio timed no request")? / 1e6)
 }
 
 /// Reads what fio has printed.
@@ -168,29 +186,8 @@ pub(super) fn parse(output: &str) -> anyhow::Result<Outcome> {
         written_bytes: count("write", "io_bytes"),
         p50_us: latency_us("50.000000"),
         p99_us: latency_us("99.000000"),
+        longest_us: job[kind]["lat_ns"]["max"].as_f64().map(|ns| ns / 1e3),
     })
-}
-
-/// The operations completed in each of `seconds` seconds, from fio's log of averaged IOPS.
-///
-/// A line has its time in milliseconds and the rate since the line before. A stall leaves no line.
-pub(super) fn rates(log: &str, seconds: u64) -> anyhow::Result<Vec<f64>> {
-    let mut rates = vec![0.0; usize::try_from(seconds)?];
-    let mut from_ms = 0;
-    for line in log.lines() {
-        let mut fields = line.split(',').map(|field| field.trim().parse::<usize>());
-        let (Some(Ok(to_ms)), Some(Ok(rate))) = (fields.next(), fields.next()) else {
-            anyhow::bail!("fio's log has an unknown form: {line}");
-        };
-        let seconds = rates.iter_mut().enumerate().skip(from_ms / 1000);
-        for (second, sum) in seconds.take_while(|(second, _)| second * 1000 < to_ms) {
-            let end_ms = to_ms.min(second * 1000 + 1000);
-            let overlap_ms = end_ms.saturating_sub(from_ms.max(second * 1000));
-            *sum += (rate * overlap_ms) as f64 / 1000.0;
-        }
-        from_ms = to_ms;
-    }
-    Ok(rates)
 }
 
 #[cfg(test)]
@@ -214,7 +211,7 @@ mod tests {
             "mixed": {
                 "total_ios": 10,
                 "runtime": 2500,
-                "lat_ns": { "percentile": { "50.000000": 1500, "99.000000": 9000 } },
+                "lat_ns": { "max": 9500, "percentile": { "50.000000": 1500, "99.000000": 9000 } },
             },
         });
         let expected = Outcome {
@@ -224,6 +221,7 @@ mod tests {
             written_bytes: 12_288.0,
             p50_us: Some(1.5),
             p99_us: Some(9.0),
+            longest_us: Some(9.5),
         };
         assert_eq!(parse(&output(&job)).unwrap(), expected);
     }
@@ -244,13 +242,5 @@ mod tests {
         assert!(line(&disk).contains("--numjobs=1 --iodepth=32"));
         disk.connection_depth = 16;
         assert!(line(&disk).contains("--numjobs=2 --iodepth=16"));
-    }
-
-    #[test]
-    fn a_stall_lowers_the_rates_and_an_early_end_leaves_zeros() {
-        let log = "1000, 800, 1, 0, 0\n3500, 100, 1, 0, 0\n4000, 300, 1, 0, 0\n";
-        assert_eq!(rates(log, 5).unwrap(), [800.0, 100.0, 100.0, 200.0, 0.0]);
-        assert_eq!(rates(log, 1).unwrap(), [800.0]);
-        assert!(rates("nonsense", 1).is_err());
     }
 }

@@ -1,10 +1,11 @@
 //! The report for scripts. Keys are only ever added; `docs/benchmark.md` lists them.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::comparison::{Comparison, Standing, comparisons, standings};
-use super::figures::{Figures, Metric, Role, Series};
+use super::figures::{Figures, Metric, Role, Series, object};
 use super::report::Report;
+use super::steady;
 use super::workload::{Protocol, Workload};
 
 pub(super) fn of(report: &Report) -> Value {
@@ -23,7 +24,8 @@ pub(super) fn of(report: &Report) -> Value {
         "seconds": report.plan.seconds,
         "rounds": report.plan.rounds,
         "size_bytes": report.plan.size_bytes,
-        "aged_percent": report.plan.aged_percent,
+        // The workloads never run on an aged disk.
+        "aged_percent": null,
         "ready_s": report.idle.map(|idle| idle.ready_s),
         "idle_cpu_percent": report.idle.map(|idle| idle.cpu_percent),
         "idle_memory_mib": report.idle.map(|idle| idle.memory_mib),
@@ -32,6 +34,8 @@ pub(super) fn of(report: &Report) -> Value {
         "comparisons": Value::from_iter(comparisons(&report.series).iter().map(comparison)),
         "aims": Value::from_iter(standings(&report.series).iter().map(standing)),
         "scenarios": report.findings,
+        "steady": steady::results::json(&report.steady),
+        "steady_size_bytes": report.steady_bytes,
         "warnings": report.warnings(),
         "failures": report.failures,
     })
@@ -64,14 +68,13 @@ fn row(report: &Report, workload: Workload) -> Value {
 }
 
 fn series(series: &Series) -> Value {
-    let run = |run: &Figures| object(run.all().map(|(metric, value)| (metric, json!(value))));
     json!({
         "workload": series.workload.key(),
         "system": series.target.system,
         "protocol": series.target.protocol.key(),
         "profile": series.target.profile,
         "medians": medians(series),
-        "runs": Value::from_iter(series.runs.iter().map(run)),
+        "runs": Value::from_iter(series.runs.iter().map(Figures::json)),
     })
 }
 
@@ -103,11 +106,6 @@ fn standing(standing: &Standing) -> Value {
         "aim": aim.ratio,
         "met": standing.is_met(),
     })
-}
-
-fn object(values: impl Iterator<Item = (Metric, Value)>) -> Value {
-    let entries = values.map(|(metric, value)| (metric.key().to_owned(), value));
-    Value::Object(Map::from_iter(entries))
 }
 
 #[cfg(test)]

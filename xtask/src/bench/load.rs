@@ -68,5 +68,6 @@ fn parse(output: &str) -> anyhow::Result<Outcome> {
         written_bytes: writes * request_bytes,
         p50_us: Some(p50_us),
         p99_us: Some(p99_us),
+        longest_us: None,
     })
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 
-use super::counters::{Group, Machine, READING_INTERVAL, Work, cpu_s};
+use super::counters::{Group, Machine, READING_INTERVAL, Work};
 use super::figures::{Figures, Metric};
 use super::options::AwaitFlush;
 use super::os;
@@ -26,15 +26,42 @@ const LARGE_RUN_BYTES: f64 = (64 << 20) as f64;
 /// Background work that outlasts this is left to go on, and shows as another system's load.
 pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long background work is awaited.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Patience {
+    /// The shortest wait.
+    delay: Duration,
+    /// The daemons must be quiet for so long on end.
+    quiet: Duration,
+    pub(super) limit: Duration,
+}
+
+impl Patience {
+    /// For a system whose background work has no pauses.
+    pub(super) const UNTIL_QUIET: Patience = Patience {
+        delay: Duration::ZERO,
+        quiet: Duration::from_secs(1),
+        limit: Duration::from_secs(600),
+    };
+    /// For nodes, which begin a pass of merging 5 s after they have planned it.
+    pub(super) const UNTIL_MERGED: Patience = Patience {
+        delay: FLUSH_DELAY,
+        quiet: Duration::from_secs(6),
+        ..Patience::UNTIL_QUIET
+    };
+}
+
 /// What a client reports.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Outcome {
     pub(super) operations: f64,
+    /// Zero if the client does not time itself. Its whole run then counts.
     pub(super) seconds: f64,
     pub(super) read_bytes: f64,
     pub(super) written_bytes: f64,
     pub(super) p50_us: Option<f64>,
     pub(super) p99_us: Option<f64>,
+    pub(super) longest_us: Option<f64>,
 }
 
 /// A program that loads a system.
@@ -44,6 +71,26 @@ pub(super) struct Client {
     pub(super) parse: fn(&str) -> anyhow::Result<Outcome>,
     /// A lasting process that is a part of the client.
     pub(super) helper: Option<u32>,
+}
+
+impl Client {
+    /// For a program that cannot create [`STARTED`]. Its start-up counts as its work.
+    pub(super) fn unmarked(program: &Command, parse: fn(&str) -> anyhow::Result<Outcome>) -> Self {
+        let mut command = Command::new("sh");
+        command.args(["-c", &format!(": > {STARTED} && exec \"$@\""), "sh"]);
+        command.arg(program.get_program()).args(program.get_args());
+        for (name, value) in program.get_envs() {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        Client {
+            command,
+            parse,
+            helper: None,
+        }
+    }
 }
 
 /// What a run cost.
@@ -56,18 +103,41 @@ struct Costs {
     foreign_cores: f64,
     /// Read and written.
     device_bytes: Option<(f64, f64)>,
+    /// The part of the written bytes that came after the client's end.
+    deferred_bytes: Option<f64>,
     peaks_mib: Vec<f64>,
-    settle_s: f64,
+    settle_s: Option<f64>,
 }
 
 /// Runs `client` in `folder` for about `seconds`.
 pub(super) fn measure(
     folder: &Folder,
     daemons: &[u32],
-    mut client: Client,
+    client: Client,
     seconds: u64,
     await_flush: AwaitFlush,
 ) -> anyhow::Result<Figures> {
+    let patience = |outcome: &Outcome| {
+        Some(Patience {
+            delay: flush_delay(await_flush, outcome.written_bytes),
+            quiet: Duration::ZERO,
+            limit: SETTLE_TIMEOUT,
+        })
+    };
+    let length = Duration::from_secs(seconds);
+    Ok(measure_with(folder, daemons, client, length, patience, |_| Ok(()))?.0)
+}
+
+/// Runs `client` for at most about `length`, and calls `meanwhile` often with the time since its start.
+/// Without `patience`, neither background work nor device bytes are counted.
+pub(super) fn measure_with(
+    folder: &Folder,
+    daemons: &[u32],
+    mut client: Client,
+    length: Duration,
+    patience: impl FnOnce(&Outcome) -> Option<Patience>,
+    mut meanwhile: impl FnMut(Duration) -> anyhow::Result<()>,
+) -> anyhow::Result<(Figures, Outcome)> {
     let (mut servers, mut helper) = (Group::new(daemons), Group::new(client.helper.as_slice()));
     let marker = folder.path().join(STARTED);
     // The first run finds none.
@@ -86,8 +156,8 @@ pub(super) fn measure(
     let start_up = Group::new(&[process.pid()]).read()?;
     let before = Machine::read(folder.path())?;
     let mut read_at = Instant::now();
-    let limit = Duration::from_secs(seconds) + COMMAND_TIMEOUT;
-    wait_for("the client to end", limit, || {
+    wait_for("the client to end", length + COMMAND_TIMEOUT, || {
+        meanwhile(before.at.elapsed())?;
         if read_at.elapsed() >= READING_INTERVAL {
             servers.read()?;
             helper.read()?;
@@ -98,29 +168,35 @@ pub(super) fn measure(
     let after = Machine::read(folder.path())?;
     let server = servers.read()? - servers_before;
     let client_work = os::children()? - children_before - start_up + helper.read()? - helper_before;
-    let outcome = (client.parse)(&process.output())?;
+    let mut outcome = (client.parse)(&process.output())?;
     ensure!(outcome.operations > 0.0, "no operation completed");
-
-    let delay = flush_delay(await_flush, outcome.written_bytes);
-    let deferred = settle(&mut servers, delay)?;
-    let settle_s = after.at.elapsed().as_secs_f64();
-    os::sync_file_system(folder.path())?;
-    let device = before.device.zip(Machine::read(folder.path())?.device);
+    let run_s = (after.at - before.at).as_secs_f64();
+    if outcome.seconds == 0.0 {
+        outcome.seconds = run_s;
+    }
     let machine = after.work - before.work;
-    let foreign_s = (machine - server - client_work).cpu_s.max(0.0);
-    let costs = Costs {
-        server: server + deferred,
+    let mut costs = Costs {
+        server,
         client: client_work,
         machine_switches: machine.switches,
-        foreign_cores: foreign_s / (after.at - before.at).as_secs_f64(),
-        device_bytes: device.map(|(from, to)| {
-            let written_bytes = to.written_bytes - from.written_bytes;
-            (to.read_bytes - from.read_bytes, written_bytes)
-        }),
-        peaks_mib: servers.peaks_mib()?,
-        settle_s,
+        foreign_cores: (machine - server - client_work).cpu_s.max(0.0) / run_s,
+        ..Costs::default()
     };
-    Ok(figures(&outcome, &costs))
+    if let Some(patience) = patience(&outcome) {
+        costs.server = server + settle(&mut servers, patience)?.0;
+        costs.settle_s = Some(after.at.elapsed().as_secs_f64());
+        os::sync_file_system(folder.path())?;
+        let last = Machine::read(folder.path())?.device;
+        let since = |first: &Machine| {
+            let (from, to) = first.device.zip(last)?;
+            let written_bytes = to.written_bytes - from.written_bytes;
+            Some((to.read_bytes - from.read_bytes, written_bytes))
+        };
+        costs.device_bytes = since(&before);
+        costs.deferred_bytes = since(&after).map(|(_, written_bytes)| written_bytes);
+    }
+    costs.peaks_mib = servers.peaks_mib()?;
+    Ok((figures(&outcome, &costs), outcome))
 }
 
 /// How long to wait for the flush after writing `written_bytes`.
@@ -132,22 +208,23 @@ pub(super) fn flush_delay(await_flush: AwaitFlush, written_bytes: f64) -> Durati
     }
 }
 
-/// Waits at least `delay`, and until the daemons are quiet. Returns their work meanwhile, without
-/// that of quiet windows, which is heartbeats.
-fn settle(daemons: &mut Group, delay: Duration) -> anyhow::Result<Work> {
-    let began = Instant::now();
+/// Waits until the daemons are quiet. Returns their work meanwhile, without that of quiet windows,
+/// which is heartbeats; and false if the limit came first.
+fn settle(daemons: &mut Group, patience: Patience) -> anyhow::Result<(Work, bool)> {
+    let window = patience.quiet.clamp(QUIET_WINDOW, Duration::from_secs(1));
+    let (began, mut busy_at) = (Instant::now(), Instant::now());
     let (mut deferred, mut last) = (Work::default(), daemons.read()?);
-    while began.elapsed() < SETTLE_TIMEOUT {
-        sleep(QUIET_WINDOW)?;
+    while began.elapsed() < patience.limit {
+        sleep(window)?;
         let now = daemons.read()?;
         let work = now - std::mem::replace(&mut last, now);
-        if work.cpu_s > QUIET_CORES * QUIET_WINDOW.as_secs_f64() {
-            deferred = deferred + work;
-        } else if began.elapsed() >= delay {
-            break;
+        if work.cpu_s > QUIET_CORES * window.as_secs_f64() {
+            (deferred, busy_at) = (deferred + work, Instant::now());
+        } else if began.elapsed() >= patience.delay && busy_at.elapsed() >= patience.quiet {
+            return Ok((deferred, true));
         }
     }
-    Ok(deferred)
+    Ok((deferred, false))
 }
 
 /// Waits until the daemons have been quiet for `length` on end. False if `limit` came first.
@@ -156,18 +233,12 @@ pub(super) fn await_quiet(
     length: Duration,
     limit: Duration,
 ) -> anyhow::Result<bool> {
-    let window = length.clamp(QUIET_WINDOW, Duration::from_secs(1));
-    let (began, mut busy_at) = (Instant::now(), Instant::now());
-    while began.elapsed() < limit {
-        let before = cpu_s(daemons)?;
-        sleep(window)?;
-        if cpu_s(daemons)? - before > QUIET_CORES * window.as_secs_f64() {
-            busy_at = Instant::now();
-        } else if busy_at.elapsed() >= length {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    let patience = Patience {
+        delay: Duration::ZERO,
+        quiet: length,
+        limit,
+    };
+    Ok(settle(&mut Group::new(daemons), patience)?.1)
 }
 
 /// The last line of `output` that begins with `prefix`, without it.
@@ -185,6 +256,7 @@ fn figures(outcome: &Outcome, costs: &Costs) -> Figures {
     figures.set(Metric::Throughput, user_bytes / outcome.seconds);
     figures.set(Metric::P50, outcome.p50_us);
     figures.set(Metric::P99, outcome.p99_us);
+    figures.set(Metric::Longest, outcome.longest_us);
     figures.set(Metric::ServerCpu, costs.server.cpu_s * 1e6 / operations);
     figures.set(Metric::ClientCpu, costs.client.cpu_s * 1e6 / operations);
     figures.set(Metric::Efficiency, operations / total.cpu_s);
@@ -194,6 +266,10 @@ fn figures(outcome: &Outcome, costs: &Costs) -> Figures {
         figures.set(Metric::DeviceReads, read_bytes / outcome.read_bytes);
         figures.set(Metric::DeviceWrites, written_bytes / outcome.written_bytes);
     }
+    let deferred = costs
+        .deferred_bytes
+        .map(|bytes| bytes / outcome.written_bytes);
+    figures.set(Metric::DeferredWrites, deferred);
     let peaks = || costs.peaks_mib.iter().copied();
     figures.set(Metric::Memory, peaks().reduce(|sum, peak| sum + peak));
     figures.set(Metric::ProcessMemory, peaks().reduce(f64::max));

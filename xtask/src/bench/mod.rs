@@ -23,10 +23,10 @@ mod needs;
 mod objects;
 mod options;
 mod os;
-mod overwrite;
 mod page;
 mod plot;
 mod process;
+mod qemu_img;
 mod raw;
 mod rebuild;
 mod receiver;
@@ -36,6 +36,7 @@ mod s3;
 mod scale;
 mod scenarios;
 mod seaweedfs;
+mod steady;
 mod table;
 mod tls;
 mod workload;
@@ -68,9 +69,9 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
     ensure!(
         !plan.workloads.is_empty()
             || !options.peers
-            || options.scenario.contains(&options::Scenario::Overwrite)
+            || options.scenarios().contains(&options::Scenario::Steady)
             || options.scenario.contains(&options::Scenario::Erasure),
-        "--peers applies to workloads and to the scenarios overwrite and erasure: add one of them"
+        "--peers applies to workloads and to the scenarios steady and erasure: add one of them"
     );
     let parent = options.dir.clone();
     let parent = parent.unwrap_or_else(|| repository::target().join("bench"));

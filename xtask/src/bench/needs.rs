@@ -10,7 +10,7 @@ use super::cluster::JOURNAL_BYTES;
 use super::options::{Options, Scenario};
 use super::rounds::Plan;
 use super::workload::Protocol;
-use super::{os, overwrite, scenarios};
+use super::{os, scenarios};
 use crate::ci::packages::{QEMU, require};
 use crate::run::expected;
 
@@ -24,11 +24,12 @@ pub(super) fn check_programs(options: &Options, plan: &Plan) -> anyhow::Result<(
         || options.scenario.contains(&Scenario::Objects);
     let has_images = options.scenario.contains(&Scenario::Duplicates);
     let has_objects = options.scenario.contains(&Scenario::Scale);
+    let has_metrics = options.scenarios().contains(&Scenario::Steady);
     let programs = [
         (true, "fio", "fio"),
         (true, "qemu-nbd", QEMU),
         (true, "qemu-io", QEMU),
-        (has_images, "qemu-img", QEMU),
+        (true, "qemu-img", QEMU),
         (has_images, "ss", "iproute2"),
         (
             options.scenario.contains(&Scenario::Tls),
@@ -36,7 +37,7 @@ pub(super) fn check_programs(options: &Options, plan: &Plan) -> anyhow::Result<(
             "libnbd-bin",
         ),
         (has_s3, "wrk", "wrk"),
-        (has_s3 || has_objects, "curl", "curl"),
+        (has_s3 || has_objects || has_metrics, "curl", "curl"),
         (options.perf_file().is_some(), "perf", "linux-perf"),
         (has_peers, "ceph", "ceph-common"),
         (has_peers, "monmaptool", "ceph-base"),
@@ -59,18 +60,12 @@ pub(super) fn check_programs(options: &Options, plan: &Plan) -> anyhow::Result<(
 
 /// What a pool holds during the workloads, with garbage that awaits compaction.
 pub(super) fn pool_bytes(plan: &Plan) -> u64 {
-    match plan.aged_percent {
-        Some(percent) => {
-            let objects = u64::from(plan.protocols.contains(&Protocol::S3)) * OTHER_BYTES;
-            overwrite::capacity_for(plan.size_bytes + plan.thin_bytes() + objects, percent)
-        }
-        None => JOURNAL_BYTES + plan.size_bytes * 4 + plan.thin_bytes() + OTHER_BYTES,
-    }
+    JOURNAL_BYTES + plan.size_bytes * 4 + plan.thin_bytes() + OTHER_BYTES
 }
 
-/// Unless it is aged, a pool is far from full, so that no write is slowed for lack of space.
+/// A pool is far from full, so that no write is slowed for lack of space.
 pub(super) fn capacity_bytes(plan: &Plan) -> u64 {
-    pool_bytes(plan) * if plan.aged_percent.is_some() { 1 } else { 8 }
+    pool_bytes(plan) * 8
 }
 
 pub(super) fn check_space(

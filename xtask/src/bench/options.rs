@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::PossibleValuesParser;
 use clap::value_parser;
 
+use super::steady::Row;
 use super::workload::{LARGE_BYTES, Protocol, Workload};
 
 /// The switches of a node's `[tuning]` section.
@@ -36,15 +37,15 @@ pub(crate) struct Options {
     /// One short round instead of three
     #[arg(long)]
     pub(super) quick: bool,
-    /// Also measure Ceph, in alternating rounds; without a selection, also in the scenario overwrite
+    /// Also measure Ceph, in alternating rounds; without a selection, also in the scenario steady
     #[arg(long)]
     pub(super) peers: bool,
     /// Also measure S3 on SeaweedFS, which is installed from conda-forge if it is missing
     #[arg(long)]
     pub(super) seaweedfs: bool,
-    /// Before the workloads, overwrite the disk at random, on pools that the run fills to --full
+    /// Short for --scenario steady
     #[arg(long)]
-    pub(super) aged: bool,
+    aged: bool,
     /// Also measure a cluster with this [tuning] switch off; repeatable
     #[arg(long, value_name = "KEY", value_delimiter = ',')]
     #[arg(value_parser = PossibleValuesParser::new(SWITCHES))]
@@ -58,7 +59,7 @@ pub(crate) struct Options {
     pub(super) set: Vec<(String, u64)>,
     /// The nodes of each Hedgerow cluster. Ceph always has three
     #[arg(long, value_name = "N", default_value_t = 3)]
-    #[arg(value_parser = value_parser!(u8).range(3..=32), conflicts_with_all = ["aged", "scenario"])]
+    #[arg(value_parser = value_parser!(u8).range(3..=32), conflicts_with_all = ["aged", "only", "scenario"])]
     pub(super) nodes: u8,
     /// Also measure a cluster of this other binary
     #[arg(long, value_name = "PATH")]
@@ -72,30 +73,37 @@ pub(crate) struct Options {
     /// Run this scenario, and workloads only if --workloads names some; repeatable
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(super) scenario: Vec<Scenario>,
-    /// The length of one run [default: 6; 3 in a comparison and for clustered; 2 with --quick]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=DAY_S))]
+    /// Run only these rows of the scenario steady
+    #[arg(long, value_name = "ROWS", value_delimiter = ',')]
+    only: Vec<Row>,
+    /// The length of one run [default: 6; 3 in a comparison and for clustered; 10 for steady; 2 with
+    /// --quick]
+    #[arg(long, alias = "overwrite-seconds", value_name = "N")]
+    #[arg(value_parser = value_parser!(u64).range(1..=DAY_S))]
     seconds: Option<u64>,
     /// How often each run is repeated [default: 3; 1 with --quick]
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=1000))]
     rounds: Option<u16>,
-    /// The size of the disk, such as 1GiB [default: 256MiB; 2GiB for overwrite; 1GiB for
-    /// duplicates and rebuild]
+    /// The size of the disk, such as 1GiB [default: 256MiB; 1GiB for duplicates and rebuild]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     size: Option<u64>,
     /// After which writing runs to wait 10 s for the nodes' flush [default: all; large in a
     /// comparison; none with --quick]
     #[arg(long, value_name = "RUNS")]
     await_flush: Option<AwaitFlush>,
-    /// The length of the scenario overwrite [default: 600; 30 with --quick]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(5..=DAY_S))]
-    overwrite_seconds: Option<u64>,
-    /// How full the pools are in the scenario overwrite, and with --aged
-    #[arg(long, value_name = "PERCENT", default_value_t = 80)]
+    /// How full the pools are in the scenario steady
+    #[arg(
+        long,
+        value_name = "PERCENTS",
+        value_delimiter = ',',
+        default_value = "50,80"
+    )]
     #[arg(value_parser = value_parser!(u64).range(10..=95))]
-    pub(super) full: u64,
-    /// In the scenario overwrite, replace a snapshot of the disk this often
-    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=DAY_S))]
-    pub(super) snapshot_seconds: Option<u64>,
+    pub(super) full: Vec<u64>,
+    /// How often the row snapshot of the scenario steady replaces its snapshot
+    #[arg(long, value_name = "N", default_value_t = 30)]
+    #[arg(value_parser = value_parser!(u64).range(5..=DAY_S))]
+    pub(super) snapshot_seconds: u64,
     /// The entries of the large directory in the scenario files [default: 1000000; 20000 with
     /// --quick]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=100_000_000))]
@@ -134,8 +142,9 @@ pub(crate) struct Options {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Scenario {
-    /// Sustained random overwrites on nearly full pools
-    Overwrite,
+    /// Writes and a backup on a disk that has been overwritten, at each fullness of --full
+    #[value(alias = "overwrite")]
+    Steady,
     /// Sequential reads of a disk that was written at random
     AgedRead,
     /// From kill -9 of all nodes to the first read, with one and ten times the data
@@ -175,11 +184,27 @@ impl Options {
         self.peers || self.seaweedfs || self.baseline.is_some() || has_variants
     }
 
-    pub(super) fn scenarios(&self) -> Vec<Scenario> {
-        match self.peers && self.scenario.is_empty() && self.workloads.is_empty() {
-            true => vec![Scenario::Overwrite],
-            false => self.scenario.clone(),
+    /// Those that the command line asks for.
+    fn named_scenarios(&self) -> Vec<Scenario> {
+        let mut named = self.scenario.clone();
+        if (self.aged || !self.only.is_empty()) && !named.contains(&Scenario::Steady) {
+            named.push(Scenario::Steady);
         }
+        named
+    }
+
+    pub(super) fn scenarios(&self) -> Vec<Scenario> {
+        let named = self.named_scenarios();
+        match self.peers && named.is_empty() && self.workloads.is_empty() {
+            true => vec![Scenario::Steady],
+            false => named,
+        }
+    }
+
+    /// In the order in which they run.
+    pub(super) fn steady_rows(&self) -> Vec<Row> {
+        let all = <Row as clap::ValueEnum>::value_variants().iter().copied();
+        Vec::from_iter(all.filter(|row| self.only.is_empty() || self.only.contains(row)))
     }
 
     pub(super) fn protocols(&self) -> Vec<Protocol> {
@@ -193,7 +218,7 @@ impl Options {
     }
 
     pub(super) fn workloads(&self) -> anyhow::Result<Vec<Workload>> {
-        if self.workloads.is_empty() && !self.scenario.is_empty() {
+        if self.workloads.is_empty() && !self.named_scenarios().is_empty() {
             return Ok(Vec::new());
         }
         // The aims beside Ceph are set at depth 8, and scripts know the keys of depth 4.
@@ -227,8 +252,8 @@ impl Options {
         self.await_flush.unwrap_or(default)
     }
 
-    pub(super) fn overwrite_seconds(&self) -> u64 {
-        self.overwrite_seconds.unwrap_or(self.by_mode(30, 600, 600))
+    pub(super) fn steady_seconds(&self) -> u64 {
+        self.seconds.unwrap_or(self.by_mode(2, 10, 10))
     }
 
     pub(super) fn entries(&self) -> u64 {
@@ -244,9 +269,9 @@ impl Options {
         self.size.unwrap_or(256 << 20)
     }
 
-    /// Large enough that a pool's fixed reserve does not take most of its free space.
-    pub(super) fn overwrite_bytes(&self) -> u64 {
-        self.size.unwrap_or(2 << 30)
+    /// Small enough that all rows, with Ceph's, take a quarter of an hour on two cores.
+    pub(super) fn steady_bytes(&self) -> u64 {
+        self.size.unwrap_or(256 << 20)
     }
 
     pub(super) fn image_bytes(&self) -> u64 {
@@ -325,6 +350,10 @@ mod tests {
         let count = |line| parse(line).unwrap().workloads().unwrap().len();
         assert_eq!(count("--scenario aged-read"), 0);
         assert_eq!(count("--scenario restart --workloads mixed"), 1);
+        for line in ["--aged", "--only large", "--scenario overwrite --aged"] {
+            assert_eq!(parse(line).unwrap().scenarios(), [Scenario::Steady]);
+            assert_eq!(count(line), 0);
+        }
     }
 
     #[test]

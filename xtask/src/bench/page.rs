@@ -3,9 +3,10 @@
 use quick_xml::escape::escape;
 
 use super::figures::{Metric, Role, Series};
-use super::plot::{Bar, bars, time_line};
+use super::plot::{Bar, bars};
 use super::report::{Report, scenario_table};
 use super::scenarios::{Finding, Outcome};
+use super::steady;
 use super::table::Table;
 use super::workload::Workload;
 
@@ -32,6 +33,9 @@ pub(super) fn of(report: &Report) -> String {
         html += &section(&report.workload_table(workload), &plots);
     }
     html += &section(&report.ratios_table(), "");
+    for table in steady::results::tables(&report.steady) {
+        html += &section(&table, "");
+    }
     for finding in &report.findings {
         html += &section(&scenario_table(finding), &scenario_plot(finding));
     }
@@ -86,13 +90,6 @@ fn scenario_plot(finding: &Finding) -> String {
     let role = Role::Subject;
     let bar = |label: String, value| Bar { label, role, value };
     match &finding.outcome {
-        Outcome::Overwrite(run) => {
-            let ceph = run
-                .ceph
-                .as_ref()
-                .map_or(&[][..], |ceph| &ceph.operations_per_s);
-            time_line(&run.rate.operations_per_s, run.fresh_operations_per_s, ceph)
-        }
         Outcome::AgedRead(run) => {
             let rates = [
                 ("fresh", run.fresh_bytes_per_s),

@@ -8,10 +8,10 @@ use super::dev::Idle;
 use super::figures::{Metric, Role, Series, Spread, number};
 use super::meter::QUIET_CORES;
 use super::options::{AwaitFlush, Options};
-use super::overwrite::{Lasting, Overwrite};
 use super::rounds::Plan;
 use super::scenarios::{Finding, Outcome, Restart};
-use super::table::Table;
+use super::steady::results::{self, Reading};
+use super::table::{Table, cell};
 use super::workload::Workload;
 use crate::repository;
 use crate::run::expected;
@@ -49,6 +49,9 @@ pub(super) struct Report {
     pub(super) idle: Option<Idle>,
     pub(super) series: Vec<Series>,
     pub(super) findings: Vec<Finding>,
+    pub(super) steady: Vec<Reading>,
+    /// The size of the disk of those readings.
+    pub(super) steady_bytes: u64,
     pub(super) failures: Vec<String>,
 }
 
@@ -73,6 +76,8 @@ impl Report {
             idle: None,
             series: Vec::new(),
             findings: Vec::new(),
+            steady: Vec::new(),
+            steady_bytes: options.steady_bytes(),
             failures: Vec::new(),
         }
     }
@@ -95,7 +100,7 @@ impl Report {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.findings.is_empty() && self.measured().next().is_none()
+        self.findings.is_empty() && self.steady.is_empty() && self.measured().next().is_none()
     }
 
     pub(super) fn measured(&self) -> impl Iterator<Item = &Series> {
@@ -129,11 +134,12 @@ impl Report {
                  two, and may read from the page cache."
             )
         }));
-        lines.extend(plan.aged_percent.map(|percent| {
-            format!(
-                "The disk was overwritten at random, and the run may fill {percent} % of the pools."
-            )
-        }));
+        if !self.steady.is_empty() {
+            let mebibytes = self.steady_bytes >> 20;
+            lines.push(format!(
+                "The steady state is one run of each row, through NBD, on a disk of {mebibytes} MiB."
+            ));
+        }
         if self
             .series
             .iter()
@@ -153,7 +159,8 @@ impl Report {
 
     /// Reasons to distrust the figures.
     pub(super) fn warnings(&self) -> Vec<String> {
-        let runs = || self.series.iter().flat_map(|one| &one.runs);
+        let steady = || self.steady.iter().map(|reading| &reading.figures);
+        let runs = || self.series.iter().flat_map(|one| &one.runs).chain(steady());
         let above = |metric, limit| runs().filter(|run| run.get(metric) > Some(limit)).count();
         let (all, noisy) = (runs().count(), above(Metric::Foreign, NOISY_CORES));
         let disturbed = above(Metric::OtherSystems, QUIET_CORES);
@@ -167,10 +174,10 @@ impl Report {
             (writes && self.plan.await_flush == AwaitFlush::None).then(|| {
                 "Runs did not wait for the flush, so their CPU and device bytes may lack it.".into()
             }),
-            (turnover > 0.0 && turnover < 1.0 && self.plan.aged_percent.is_none()).then(|| {
+            (turnover > 0.0 && turnover < 1.0).then(|| {
                 format!(
                     "Random writes covered the disk {turnover:.2} times, so these are the rates \
-                     of a new disk. --aged gives those of a used one."
+                     of a new disk. --scenario steady gives those of a used one."
                 )
             }),
             self.is_profiled
@@ -214,11 +221,6 @@ impl Report {
         for standing in standings(&self.series) {
             let (aim, metric) = (standing.aim, standing.aim.metric);
             let figure = |series: &Series| cell(series.spread(metric).map(|one| one.shown(metric)));
-            let bound = if metric.is_more_better() {
-                "≥"
-            } else {
-                "≤"
-            };
             table.rows.push(vec![
                 aim.name.into(),
                 standing.ours.target.protocol.key().into(),
@@ -226,7 +228,7 @@ impl Report {
                 figure(standing.ours),
                 figure(standing.peer),
                 standing.ratio.to_string(),
-                format!("{bound} {}", number(aim.ratio)),
+                metric.bound(aim.ratio),
                 if standing.is_met() { "yes" } else { "no" }.into(),
             ]);
         }
@@ -254,6 +256,7 @@ impl Report {
         let workloads = self.plan.workloads.iter();
         let tables = workloads.map(|&workload| self.workload_table(workload));
         let tables = tables.chain([self.ratios_table(), self.aims_table()]);
+        let tables = tables.chain(results::tables(&self.steady));
         let tables = tables.chain(self.findings.iter().map(scenario_table));
         tables.filter(|table| !table.rows.is_empty())
     }
@@ -279,22 +282,6 @@ impl Report {
     }
 }
 
-fn overwrite_rows(run: &Overwrite, row: &mut impl FnMut(&str, String)) {
-    let (fresh, last) = (run.fresh_operations_per_s, run.rate.final_operations_per_s);
-    row("fresh, ops/s", number(fresh));
-    row("last tenth of the run, ops/s", number(last));
-    row("ratio (aim: 0.7 or more)", number(last / fresh));
-    let longest = |run: &Lasting| run.longest_write_s.map_or("-".into(), number);
-    row("longest write, s (aim: 0.5 at most)", longest(&run.rate));
-    if let Some(ceph) = &run.ceph {
-        let theirs = ceph.final_operations_per_s;
-        row("Ceph's last tenth, ops/s", number(theirs));
-        row("ratio (aim: 4 or more)", number(last / theirs));
-        row("Ceph's longest write, s", longest(ceph));
-    }
-    row("most space used, %", number(run.peak_used_percent));
-}
-
 fn restart_rows(sizes: &[Restart], row: &mut impl FnMut(&str, String)) {
     for size in sizes {
         let data = format!("{} MiB", size.data_bytes >> 20);
@@ -316,11 +303,6 @@ pub(super) fn scenario_table(finding: &Finding) -> Table {
     let mut rows: Vec<(String, String)> = Vec::new();
     let mut row = |name: &str, figure: String| rows.push((name.to_owned(), figure));
     let title = match &finding.outcome {
-        Outcome::Overwrite(run) => {
-            overwrite_rows(run, &mut row);
-            let (seconds, full) = (run.rate.operations_per_s.len(), run.full_percent);
-            format!("{seconds} s of random overwrites at {full} % full")
-        }
         Outcome::AgedRead(run) => {
             let (fresh, aged) = (run.fresh_bytes_per_s, run.aged_bytes_per_s);
             row("written in sequence, MB/s", megabytes(fresh));
@@ -331,47 +313,47 @@ pub(super) fn scenario_table(finding: &Finding) -> Table {
             );
             let settled = run.settled_after_s.map_or("not settled".into(), number);
             row("compaction settled after, s", settled);
-            "Sequential read after random writes".into()
+            "Sequential read after random writes"
         }
         Outcome::Restart { sizes } => {
             restart_rows(sizes, &mut row);
-            "Restart after kill -9 of all nodes".into()
+            "Restart after kill -9 of all nodes"
         }
         Outcome::Duplicates(run) => {
             rows = run.rows();
-            "Deduplication across disks and a restart".into()
+            "Deduplication across disks and a restart"
         }
         Outcome::Files(run) => {
             rows = run.rows();
-            "Files over NFSv3".into()
+            "Files over NFSv3"
         }
         Outcome::Rebuild(run) => {
             rows = run.rows();
-            "Rebuild of an empty node".into()
+            "Rebuild of an empty node"
         }
         Outcome::Erasure(run) => {
             rows = run.rows();
-            "Erasure coding with 4+2, on six nodes".into()
+            "Erasure coding with 4+2, on six nodes"
         }
         Outcome::Objects(run) => {
             rows = run.rows();
-            "Event notifications, and deletion".into()
+            "Event notifications, and deletion"
         }
         Outcome::Mirror(run) => {
             rows = run.rows();
-            "Mirroring to a second cluster".into()
+            "Mirroring to a second cluster"
         }
         Outcome::Tls { rates } => {
             rows = super::tls::rows(rates);
-            "NBD with and without TLS".into()
+            "NBD with and without TLS"
         }
         Outcome::Clustered(run) => {
             rows = run.rows();
-            "Clustered disks beside an ordinary disk".into()
+            "Clustered disks beside an ordinary disk"
         }
         Outcome::Scale(run) => {
             rows = run.rows();
-            "Ten times the metadata (aim: within 1.5 ×)".into()
+            "Ten times the metadata (aim: within 1.5 ×)"
         }
     };
     let title = format!(
@@ -382,10 +364,6 @@ pub(super) fn scenario_table(finding: &Finding) -> Table {
     let mut table = Table::new(&title, &["what"], &["measured"]);
     table.rows = Vec::from_iter(rows.into_iter().map(|(name, figure)| vec![name, figure]));
     table
-}
-
-fn cell(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "-".into(), |value| value.to_string())
 }
 
 #[cfg(test)]

@@ -22,8 +22,8 @@ pub(super) struct Plan {
     pub(super) seconds: u64,
     pub(super) rounds: usize,
     pub(super) await_flush: AwaitFlush,
-    /// How full the pools get, if the disk is aged.
-    pub(super) aged_percent: Option<u64>,
+    /// Whether any disk has a service, which may make use of repeated data.
+    pub(super) has_services: bool,
 }
 
 impl Plan {
@@ -35,7 +35,7 @@ impl Plan {
             seconds: options.seconds(),
             rounds: options.rounds(),
             await_flush: options.await_flush(),
-            aged_percent: options.aged.then_some(options.full),
+            has_services: !options.with.is_empty(),
         })
     }
 

@@ -208,6 +208,7 @@ fn parse(output: &str) -> anyhow::Result<Outcome> {
         written_bytes: requests * bytes * percent / 100.0,
         p50_us: Some(p50_us),
         p99_us: Some(p99_us),
+        longest_us: None,
     })
 }
 

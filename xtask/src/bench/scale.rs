@@ -300,8 +300,7 @@ impl Run<'_> {
         let seconds = began.elapsed().as_secs_f64();
         sleep(QUIET)?;
         let output = interrupt(writer)?;
-        fio::parse(&output)?;
-        let longest = fio::longest_write_s(&output).context("fio timed no write")?;
+        let longest = fio::longest_s(&output)?;
         Ok((seconds, longest))
     }
 }

@@ -1,4 +1,4 @@
-//! Scenarios that age a cluster: sustained overwrites, reads after random writes, and restarts.
+//! Runs each scenario, and has two of them: reads after random writes, and restarts.
 //!
 //! Each runs on a new cluster of its own, with nothing else running.
 
@@ -20,12 +20,12 @@ use super::mirror::{self, Mirror};
 use super::objects::{self, Objects};
 use super::options::{Options, Scenario};
 use super::os;
-use super::overwrite::{self, Overwrite};
 use super::process::{COMMAND_TIMEOUT, wait_for};
 use super::rebuild::{self, Rebuild};
 use super::report::Report;
 use super::rounds::System as _;
 use super::scale::{self, Scale};
+use super::steady;
 use super::workload::{SMALL_BYTES, Workload};
 
 /// Longer than a node's flush interval and than the pauses of compaction.
@@ -48,7 +48,6 @@ pub(super) struct Finding {
 #[derive(Debug, Clone, Serialize)]
 #[serde(tag = "scenario", rename_all = "kebab-case")]
 pub(super) enum Outcome {
-    Overwrite(Overwrite),
     AgedRead(AgedRead),
     Restart { sizes: Vec<Restart> },
     Duplicates(Duplicates),
@@ -88,7 +87,7 @@ pub(super) fn nodes(scenario: Scenario, options: &Options) -> u8 {
 /// The most that a pool will hold in `scenario`.
 pub(super) fn pool_bytes(scenario: Scenario, options: &Options) -> u64 {
     let data_bytes = match scenario {
-        Scenario::Overwrite => return overwrite::pool_bytes(options),
+        Scenario::Steady => return steady::pool_bytes(options),
         Scenario::AgedRead | Scenario::Tls => options.size_bytes() * 4,
         Scenario::Restart => options.size_bytes() * (GROWTH + 1),
         Scenario::Rebuild => options.image_bytes() * 2,
@@ -113,7 +112,6 @@ pub(super) fn run(
     report.progress(&format!("{}: starting a cluster", build.name));
     let pool_bytes = pool_bytes(scenario, options);
     let (size_bytes, capacity_bytes) = match scenario {
-        Scenario::Overwrite => (options.overwrite_bytes(), pool_bytes),
         Scenario::Duplicates | Scenario::Rebuild => (options.image_bytes(), pool_bytes * 4),
         Scenario::Scale => (options.rows() * GROWTH * SMALL_BYTES, pool_bytes * 4),
         Scenario::Erasure => (erasure::BUCKET_BYTES, pool_bytes * 8),
@@ -126,14 +124,8 @@ pub(super) fn run(
     };
     let start = || Cluster::start(parent, build, capacity_bytes, Some(scenario));
     let outcome = match scenario {
-        Scenario::Overwrite => {
-            let mut found = overwrite::run(&mut start()?, options, report)?;
-            if options.peers && build.role == Role::Subject {
-                let ceph = overwrite::run_ceph(parent, options, report).context("Ceph");
-                found.ceph = ceph.map_err(|error| report.fail(format!("{error:#}"))).ok();
-            }
-            Outcome::Overwrite(found)
-        }
+        // Its readings span builds, so it has tables of its own.
+        Scenario::Steady => return steady::run(parent, build, options, report),
         Scenario::Erasure => {
             let mut found = erasure::run(&mut start()?, report)?;
             if options.peers && build.role == Role::Subject {

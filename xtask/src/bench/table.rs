@@ -72,6 +72,11 @@ impl Table {
     }
 }
 
+/// A figure, or a dash if it was not measured.
+pub(super) fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".into(), |value| value.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
