@@ -106,10 +106,9 @@ fn compose(
 }
 
 /// Whether rustls has read a greeting in plain text.
-fn is_plain_greeting(error: &dyn std::error::Error) -> bool {
-    let io = error
-        .source()
-        .and_then(|it| it.downcast_ref::<std::io::Error>());
+fn is_plain_greeting(error: &(dyn std::error::Error + 'static)) -> bool {
+    let mut causes = std::iter::successors(Some(error), |it| it.source());
+    let io = causes.find_map(|it| it.downcast_ref::<std::io::Error>());
     matches!(
         io.and_then(|io| io.get_ref()?.downcast_ref()),
         Some(rustls::Error::InvalidMessage(
