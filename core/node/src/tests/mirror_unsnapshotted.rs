@@ -162,18 +162,23 @@ async fn a_disk_with_a_finished_copy_stops_the_mirror_and_is_named() {
     let stage = Stage::set().await;
     stage.create(&["db", "vault"]).await;
     stage.lose_keys().await;
-    let point = mirror(&stage.ams, |_| true).await.newest();
     change(&stage.ams, MirrorAction::SetInterval(1000)).await;
     mirror(&stage.fra, |it| {
         it.observed.peer.iter().any(|it| it.is_stopped())
     })
     .await;
+    // The node keeps the key for a while after the first round has read the disk.
+    let point = mirror(&stage.ams, |_| true).await.newest();
+    let retry = Duration::from_millis(SNAPSHOT_RETRY_MS);
+    stage.ams.node.env().sleep(retry).await;
     for at in [&stage.ams, &stage.fra] {
         let shown = at.admin().show_mirror("db").await.unwrap();
         let error = shown.error.unwrap();
         assert!(error.contains("key service"), "{error}");
         assert!(error.contains("The other disks wait for vault"), "{error}");
         assert_eq!(shown.left_out_disks, [""; 0]);
-        assert_eq!(mirror(at, |_| true).await.newest(), point);
+        let record = mirror(at, |_| true).await;
+        assert_eq!(record.newest(), point);
+        assert!((record.points.iter()).all(|it| record.members_in(it).len() == 2));
     }
 }

@@ -29,8 +29,9 @@ use crate::control::AdminError;
 /// No attempt begins after this long. A dead holder's lease has ended by then, and its floor has
 /// reached the shards; the last attempt still ends within the client's time-out of 20 s.
 pub(super) const RETRY_WINDOW: Duration = Duration::from_millis(LEASE_WAIT_MS + 6_000);
-/// For an attach and the fences. Short enough for two attempts after a holder has hung.
-const PREPARE_TIMEOUT: Duration = Duration::from_secs(3);
+/// For an attach and the fences. Short enough for two attempts after a holder has hung, and
+/// longer than the holder's 3 s for a silent key service, so that its refusal gives the cause.
+const PREPARE_TIMEOUT: Duration = Duration::from_millis(3250);
 /// A pause ends by itself after this long, so a later answer to it or to its resume is of no use.
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(PAUSE_MS_MAX);
 /// A holder releases a disk one second after the last request for it.
