@@ -151,6 +151,24 @@ fn a_healthy_cluster_keeps_its_released_keys_and_adds_its_space() {
 }
 
 #[test]
+fn only_the_silence_of_a_node_is_shown_as_a_lower_bound() {
+    let reason = |replaced_by| {
+        let mut report = without_disks(healthy());
+        let record = &mut report.cluster.status.view.nodes[2];
+        (record.state, record.reason) = (NodeState::Down, "mute for 5 s".into());
+        report.state.nodes.push(hedgerow_protocol::NodeStatus {
+            node: record.node,
+            unreachable: true,
+            replaced_by,
+            ..Default::default()
+        });
+        ClusterStatus::from(report).nodes.remove(2).reason
+    };
+    assert_eq!(reason(None), "mute for 5 s or more");
+    assert_eq!(reason(Some(node(1).node)), "mute for 5 s");
+}
+
+#[test]
 fn a_shard_shows_a_removed_member_by_its_id() {
     let status = status(|report| report.status.shards[0].members[2] = NodeId(9));
     let members = json!(["n1", "n2", "0000000000000009"]);
