@@ -22,6 +22,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{TransferLeaderRequest, VoteResponse};
 
 use super::replica::Replica;
+use crate::log::machine::TypedRaft;
 use crate::raft_types::{Types, Vote};
 
 /// Pause before a broken connection is tried again, to learn whether a new one is refused.
@@ -148,9 +149,7 @@ impl Replica {
         if may_live || self.failover.contact().heard != heard || self.vote() != vote {
             return false;
         }
-        // openraft has no other way to end a lease: a transfer to another member does only that.
-        let release = TransferLeaderRequest::new(vote, leader.member, None);
-        drop(self.raft.handle_transfer_leader(release).await);
+        drop_lease(&self.raft, vote).await;
         if self.failover.contact().gone.replace(vote) != Some(vote) {
             let (group, node) = (self.group, leader.node);
             event!(
@@ -228,4 +227,11 @@ impl Replica {
             .map(|id| u32::from(id != leader && id < self.me.member))
             .sum()
     }
+}
+
+/// Ends the lease of the leader whose committed `vote` this follower has.
+pub(super) async fn drop_lease(raft: &TypedRaft, vote: Vote) {
+    // openraft has no other way to end a lease: a transfer to another member does only that.
+    let release = TransferLeaderRequest::new(vote, vote.leader_id.voted_for, None);
+    drop(raft.handle_transfer_leader(release).await);
 }

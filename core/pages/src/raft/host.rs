@@ -15,7 +15,7 @@ use hedgerow_net::Rpc;
 use hedgerow_protocol::GroupMember;
 use openraft::Raft;
 
-use super::failover::Failover;
+use super::failover::{Failover, drop_lease};
 use super::host_config::{HostConfig, HostError};
 use super::network::{Addresses, Network};
 use super::quiesce::Quiescence;
@@ -116,13 +116,20 @@ impl HostState {
         ReplicaLife::leave(&self.env, group, me.member, log.promises());
         let storage = LogHandle(Arc::clone(&log));
         let (id, config, machine) = (me.member, Arc::new(config), state.applying(&log));
-        let clients = network.clone();
-        let starting = async move { Raft::new(id, config, clients, storage, machine).await };
+        let (clients, vote) = (network.clone(), log.core().vote());
+        let starting = async move {
+            let raft = Raft::new(id, config, clients, storage, machine).await;
+            let raft = raft.map_err(|error| HostError::Raft(error.to_string()))?;
+            // openraft restores the leader's lease for reads that rely on it. No read here does, and it
+            // would delay the first election after all nodes have restarted.
+            if let Some(vote) = vote.filter(|it| it.committed && it.leader_id.voted_for != id) {
+                drop_lease(&raft, vote).await;
+            }
+            Ok::<_, HostError>(raft)
+        };
         // openraft finds its node in the task; whoever polls this may be no task of the node.
         let env = self.env.with_looks(self.timing.looks());
-        let raft = with_current_env(env, Box::pin(starting))
-            .await
-            .map_err(|fatal| HostError::Raft(fatal.to_string()))?;
+        let raft = with_current_env(env, Box::pin(starting)).await?;
         let requests = self.journal.copy_forward_requests(StreamTag::raft(group));
         let copying = copy_forward(
             self.env.clone(),

@@ -11,7 +11,7 @@ use hedgerow_net::testing::Faults;
 use hedgerow_net::{CallError, Caller, Message, Peer, Refusal, RefusalCode, Service, ServiceId};
 use hedgerow_protocol::{MemberId, SERVICE_RAFT, decode, encode};
 
-use super::world::{Cluster, GROUP, PATIENCE, Registers};
+use super::world::{Cluster, GROUP, PATIENCE, Registers, timing};
 use crate::ProposeError;
 use crate::raft::HostError;
 use crate::raft::serve::RaftService;
@@ -104,6 +104,22 @@ async fn acknowledged_writes_survive_power_cuts_of_every_node_at_once() {
         cluster.leader().await;
         cluster.converge(&model).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_whose_replicas_all_restart_waits_for_no_lease() {
+    let mut cluster = Cluster::of_three(4).await;
+    write_all(&cluster, &mut Model::new(), 0..3).await;
+    for node in &mut cluster.nodes {
+        node.power_cut().await;
+    }
+    for node in &mut cluster.nodes {
+        node.start().await;
+    }
+    let began = tokio::time::Instant::now();
+    cluster.leader().await;
+    let (took, lease) = (began.elapsed(), timing().election_max);
+    assert!(took <= lease + timing().election_min, "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]
