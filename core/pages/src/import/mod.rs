@@ -107,10 +107,10 @@ impl Import {
             let runs = runs_path(&path);
             let has_root = match length_of(env, &runs).await? {
                 None => false,
-                Some(_) => match SortedFile::open(env, &runs, sorted_config(0)).await {
-                    Ok(file) => file.is_some(),
+                Some(_) => match has_root(env, &runs).await {
+                    Some(has_root) => has_root,
                     // The replica meets this error too, and waits or is repaired.
-                    Err(_) => continue,
+                    None => continue,
                 },
             };
             // The other files outlive the pages only if their removal was interrupted.
@@ -191,6 +191,16 @@ impl Import {
         }
         descriptors::sync_directory(&self.env, &self.directory).await
     }
+}
+
+/// Whether the sorted file `runs` has a root; `None` if it cannot be opened.
+async fn has_root(env: &Env, runs: &str) -> Option<bool> {
+    for _ in 0..ATTEMPTS {
+        if let Ok(file) = SortedFile::open(env, runs, sorted_config(0)).await {
+            return Some(file.is_some());
+        }
+    }
+    None
 }
 
 /// Refuses unless `directory` has room for copies of `states` and, if they need any, for `more_bytes`.
