@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use libdeflater::{CompressionLvl, Compressor};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,7 @@ pub(crate) const STORED_BYTES_MAX: usize = 2 * CONTENTS_BYTES_MAX;
 /// Deflate, no name, no time, unknown system (RFC 1952 2.3).
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 /// The fastest level: a backup should wait for the network, not for the processor.
-const DEFLATE_LEVEL: u8 = 1;
+const DEFLATE_LEVEL: i32 = 1;
 /// A sample takes this many bytes from each stride. The stride is no multiple of a block size, so
 /// the sample falls on all parts of the blocks.
 const SAMPLE_BYTES: usize = 1 << 10;
@@ -88,13 +89,21 @@ fn trailer(contents: &[u8]) -> Vec<u8> {
         .concat()
 }
 
-/// Deflate is slowest on data that it cannot compress, so such data is only framed.
+/// Deflates `contents` if that is worth its time, and otherwise only frames them.
 pub(crate) fn deflate(contents: &[u8]) -> Vec<u8> {
     let level = match is_compressible(contents) {
         true => DEFLATE_LEVEL,
         false => 0,
     };
-    miniz_oxide::deflate::compress_to_vec(contents, level)
+    deflate_at(level, contents)
+}
+
+fn deflate_at(level: i32, contents: &[u8]) -> Vec<u8> {
+    let mut compressor = Compressor::new(CompressionLvl::new(level).expect("a level of deflate"));
+    let mut deflated = vec![0; compressor.deflate_compress_bound(contents.len())];
+    let length = compressor.deflate_compress(contents, &mut deflated);
+    deflated.truncate(length.expect("the bound is enough"));
+    deflated
 }
 
 /// Whether a sample of `contents` shrinks by 2 % or more. Short contents are not sampled.
@@ -105,8 +114,7 @@ fn is_compressible(contents: &[u8]) -> bool {
     let strides = contents.chunks(SAMPLE_STRIDE);
     let parts = strides.map(|stride| &stride[..SAMPLE_BYTES.min(stride.len())]);
     let sample = Vec::from_iter(parts).concat();
-    let deflated = miniz_oxide::deflate::compress_to_vec(&sample, DEFLATE_LEVEL);
-    deflated.len() * 50 <= sample.len() * 49
+    deflate_at(DEFLATE_LEVEL, &sample).len() * 50 <= sample.len() * 49
 }
 
 pub(crate) fn inflate(deflated: &[u8]) -> Option<Vec<u8>> {
@@ -124,7 +132,7 @@ pub(crate) enum Contents {
 pub(crate) fn pack(contents: &[u8], kind: Contents) -> Vec<u8> {
     let deflated = match kind {
         Contents::Plain => deflate(contents),
-        Contents::Sealed => miniz_oxide::deflate::compress_to_vec(contents, 0),
+        Contents::Sealed => deflate_at(0, contents),
     };
     [&GZIP_HEADER[..], &deflated, &trailer(contents)].concat()
 }
