@@ -99,13 +99,18 @@ impl BlockBuilder {
         let (start, bitmap_bytes) = (self.bytes.len(), value.len().div_ceil(8));
         put_varint(&mut self.bytes, 2 * value.len() + 2);
         let bitmap = self.bytes.len();
-        self.bytes.resize(bitmap + bitmap_bytes, 0);
-        for (at, (new, old)) in value.iter().zip(&self.value).enumerate() {
-            if new != old {
-                self.bytes[bitmap + at / 8] |= 1 << (at % 8);
-                self.bytes.push(*new);
+        self.bytes.resize(bitmap + bitmap_bytes + value.len(), 0);
+        let (bits, changed) = self.bytes[bitmap..].split_at_mut(bitmap_bytes);
+        let mut count = 0;
+        // Without a branch for each byte: in the row of an aged blob no such branch is predictable.
+        for ((new, old), bits) in value.chunks(8).zip(self.value.chunks(8)).zip(bits) {
+            for (at, (new, old)) in new.iter().zip(old).enumerate() {
+                changed[count] = *new;
+                count += usize::from(new != old);
+                *bits |= u8::from(new != old) << at;
             }
         }
+        self.bytes.truncate(bitmap + bitmap_bytes + count);
         if self.bytes.len() - bitmap >= value.len() {
             self.bytes.truncate(start);
             put_varint(&mut self.bytes, 2 * value.len() + 1);
