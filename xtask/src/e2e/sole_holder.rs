@@ -142,12 +142,9 @@ fn await_one_optimized_port(cluster: &Cluster) -> anyhow::Result<()> {
 fn await_logged_writes(cluster: &Cluster, host: &mut Background) -> anyhow::Result<()> {
     let token = cluster.token("metrics", "admin")?;
     let count = || -> anyhow::Result<f64> {
-        let page = cluster.metrics(HOLDER, &token)?;
-        let logged = page.lines().filter(|line| {
-            line.starts_with("hedgerow_write_log_writes_total{") && line.contains("\"logged\"")
-        });
-        let values = logged.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
-        Ok(values.sum())
+        Ok(super::aged::logged_writes(
+            &cluster.metrics(HOLDER, &token)?,
+        ))
     };
     let goal = count()? + f64::from(LOGGED_BLOCKS);
     let host = std::cell::RefCell::new(host);
