@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use hedgerow_env::Instant;
+use hedgerow_env::mutants::{Mutant, active};
 
 use crate::room::{Room, WriteClass};
 use crate::store::{Inner, Store, StoreError};
@@ -118,6 +119,15 @@ impl Store {
     #[must_use]
     pub fn is_full_for(&self, class: WriteClass, bytes: u64) -> bool {
         self.inner.room().is_full(class, bytes)
+    }
+
+    /// Whether write logs may grow by `bytes`. A drain stores a log's writes a second time before it frees
+    /// the log, and may use the reserve for that.
+    #[must_use]
+    pub fn has_room_to_drain(&self, bytes: u64) -> bool {
+        let logged_bytes = self.inner.index().unflushed_log_bytes();
+        !self.is_full_for(WriteClass::Recovery, logged_bytes + 2 * bytes)
+            || active(Mutant::LogOutgrowsDrain)
     }
 
     /// How long [`Store::admit`] would make the next blob wait, about.

@@ -136,16 +136,18 @@ impl Store {
         header: Bytes,
         payload: Bytes,
     ) -> Result<bool, StoreError> {
-        self.put_direct_hashed(name, header, payload, &[]).await
+        self.put_direct_as(WriteClass::Client, name, header, payload, &[])
+            .await
     }
 
-    /// As [`Store::put_direct`]. If `grain_sums` has the XXH3-64 of each 4 KiB of the payload, that is not
-    /// hashed again, and no build below feature level 13 opens the pool afterwards.
+    /// As [`Store::put_direct`], with the room that `class` may take. If `grain_sums` has the XXH3-64 of each 4 KiB
+    /// of the payload, that is not hashed again, and no build below feature level 13 opens the pool afterwards.
     ///
     /// # Errors
     /// See there.
-    pub async fn put_direct_hashed(
+    pub async fn put_direct_as(
         &self,
+        class: WriteClass,
         name: BlobName,
         header: Bytes,
         payload: Bytes,
@@ -173,7 +175,7 @@ impl Store {
             payload_bytes: word(payload.len()),
         };
         if meta.entry_bytes() > inner.config.extent.segment_bytes
-            || inner.check_room(WriteClass::Client, bytes).is_err()
+            || inner.check_room(class, bytes).is_err()
         {
             return Ok(false);
         }

@@ -130,7 +130,7 @@ fn checksums_of_grains_serve_as_those_of_chunks_and_keep_older_builds_out() {
     let whole = Bytes::from(bytes);
     let written = whole.clone();
     session(&world, |_, store, _| async move {
-        let stored = store.put_direct_hashed(name(1), header(1, 0), written, &sums);
+        let stored = store.put_direct_as(WriteClass::Client, name(1), header(1, 0), written, &sums);
         assert_eq!(stored.await, Ok(true));
         assert_eq!(store.superblock().content().feature_level, 13);
     });

@@ -73,11 +73,35 @@ pub(crate) async fn run(
     requests: mpsc::Receiver<CopyForward>,
     unchecked: Vec<u64>,
 ) {
-    select(
-        pin!(rounds(&inner, requests)),
-        pin!(inner.index.run(unchecked)),
-    )
-    .await;
+    let (rounds, reclaims) = (pin!(rounds(&inner, requests)), pin!(reclaims(&inner)));
+    select(select(rounds, reclaims), pin!(inner.index.run(unchecked))).await;
+}
+
+/// Removes dead segments between rounds. A whole round for each would flush blobs before their time.
+async fn reclaims(inner: &Inner) {
+    loop {
+        inner.reclaim.notified().await;
+        let _worker = inner.worker.lock().await;
+        if inner.journal.is_stopped().is_some() {
+            return;
+        }
+        if let Err(error) = remove_dead_segments(inner).await {
+            return stop(inner, &error);
+        }
+    }
+}
+
+async fn remove_dead_segments(inner: &Inner) -> Result<(), DiskError> {
+    kill_doomed(inner);
+    if inner.extents.remove_dead().await? {
+        inner.see_free(inner.env.disk().free_bytes(&inner.directory).await?);
+    }
+    Ok(())
+}
+
+fn stop(inner: &Inner, error: &DiskError) {
+    event!(inner.env, Error, "disk", "{}: {error}", inner.directory);
+    inner.journal.stop(&error.to_string());
 }
 
 async fn rounds(inner: &Inner, mut requests: mpsc::Receiver<CopyForward>) {
@@ -101,9 +125,7 @@ async fn rounds(inner: &Inner, mut requests: mpsc::Receiver<CopyForward>) {
         );
         let scope = flushes.then(|| Scope::of(inner, is_asked));
         if let Err(error) = round(inner, &mut worker, scope, true).await {
-            event!(inner.env, Error, "disk", "{}: {error}", inner.directory);
-            inner.journal.stop(&error.to_string());
-            return;
+            return stop(inner, &error);
         }
         drop(worker);
         if inner.capacity().refused {

@@ -165,7 +165,7 @@ impl Room {
             available_bytes: available * u64::from(available >= blob_bytes),
             reclaimable_bytes: dead,
         };
-        let counted = space.used_bytes() + space.available_bytes;
+        let counted = kept + self.capacity.others.used_bytes + journal + space.available_bytes;
         space.reserve_bytes = self.size().saturating_sub(counted);
         space
     }
@@ -258,6 +258,13 @@ mod tests {
             reclaimable_bytes: 1400,
         };
         assert_eq!((room.space(3900), room.reserve()), (expected, 700));
+    }
+
+    #[test]
+    fn the_journal_does_not_count_as_fullness() {
+        let percent = |stored| room(stored, 0).space(stored).used_percent();
+        // Pages' 300 bytes are all that the empty pool uses, and clients can add 5,000.
+        assert_eq!([0, 2350, 5000].map(percent), [5, 50, 100]);
     }
 
     #[test]

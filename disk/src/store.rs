@@ -199,6 +199,8 @@ pub(crate) struct Inner {
     pub(crate) scrubbed: Mutex<crate::scrub::Bookmark>,
     /// Wakes the background task before its time.
     pub(crate) work: Notify,
+    /// Has it remove the segments in which nothing lives.
+    pub(crate) reclaim: Notify,
     /// Damaged blobs that flush and compaction have met, until the owner has heard of them.
     pub(crate) untold: Mutex<BTreeSet<BlobName>>,
     /// Wakes the owner for these.
@@ -492,6 +494,11 @@ impl Store {
         inner.discard_after(receipt.position(), garbage);
         inner.tombstones().push((receipt.position(), name));
         Ok(receipt)
+    }
+
+    /// Soon frees the segments that durable deletions have left without a live blob.
+    pub fn reclaim(&self) {
+        self.inner.reclaim.notify_one();
     }
 
     /// Blobs whose copy here is damaged: put them again or delete them.

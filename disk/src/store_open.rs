@@ -94,7 +94,6 @@ impl Store {
             let superblock = open_superblock(env, directory, &config).await?;
             let content = superblock.content();
             config.fit(content.journal);
-
             let (opening, placed) =
                 journal_place::open(env, directory, &config.journal, &superblock, place).await?;
             let (journal, found, session) = begin_journal(env, opening, &superblock).await?;
@@ -143,6 +142,7 @@ impl Store {
                 index,
                 worker: tokio::sync::Mutex::new(Worker::default()),
                 work: Notify::new(),
+                reclaim: Notify::new(),
                 untold: Mutex::default(),
                 to_tell: Notify::new(),
                 doomed: Mutex::default(),
@@ -157,7 +157,6 @@ impl Store {
             inner.see_free(free_bytes);
             crate::scrub::load(&inner).await;
             report(&inner, &recovery);
-            leave_life(&inner);
             let store = Self::start(inner, requests, found.note, replay.unchecked);
             Ok((store, recovery))
         })
@@ -169,6 +168,7 @@ impl Store {
         noted: u64,
         unchecked: Vec<u64>,
     ) -> Self {
+        leave_life(&inner);
         let worker = maintenance::run(Arc::clone(&inner), requests, unchecked);
         let worker = inner.env.spawn("store", worker).abort_on_drop();
         let tasks = Arc::new([

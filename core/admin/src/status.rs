@@ -83,11 +83,7 @@ impl From<&NodeRecord> for Node {
             id: node_id(node.node),
             name: node.name.clone(),
             state: node.state,
-            // The root records the silence only once, when it marks the node as down.
-            reason: match node.reason.starts_with("no answer for ") && node.reason.ends_with(" s") {
-                true => format!("{} or more", node.reason),
-                false => node.reason.clone(),
-            },
+            reason: node.reason.clone(),
             roles: node.roles.names(),
             address: node.address.clone(),
             data_centre: node.location.data_centre.clone(),
@@ -125,7 +121,14 @@ impl Node {
         let containers = stores.filter(|held| is_own(held.store));
         let containers = containers.map(|held| held.containers).sum();
         let replicas = health::groups(report).filter(|members| members.contains(&record.node));
+        let is_silent =
+            record.state == NodeState::Down && status.unreachable && status.replaced_by.is_none();
         Self {
+            // The root records the silence only once, when it marks the node as down.
+            reason: match is_silent {
+                true => format!("{} or more", record.reason),
+                false => record.reason.clone(),
+            },
             failed: status.failed,
             replaced_by: status.replaced_by.map(node_id),
             maintenance: status.maintenance.is_some(),
@@ -187,7 +190,7 @@ pub struct Pool {
     pub holds_data: bool,
     /// Its configured capacity.
     pub capacity_bytes: u64,
-    /// Live data, the journal and metadata.
+    /// Live data and metadata, without the journal.
     pub used_bytes: Option<u64>,
     /// What writes can still take, within both the capacity and the file system's free space.
     pub available_bytes: Option<u64>,
@@ -285,9 +288,7 @@ impl Pool {
 }
 
 fn used_percent(used: Option<u64>, available: Option<u64>) -> Option<u8> {
-    let (used, available) = (u128::from(used?), u128::from(available?));
-    let percent = (used * 100).checked_div(used + available).unwrap_or(100);
-    u8::try_from(percent).ok()
+    Some(hedgerow_protocol::used_percent(used?, available?))
 }
 
 /// The state of a cluster. Its space is raw, so that every copy counts, unless it is called usable.

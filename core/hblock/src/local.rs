@@ -283,8 +283,13 @@ impl LocalStore {
         }
         let put = match self.class_of(&header, sender) {
             _ if blob.uses_reserve => self.store.put_as(WriteClass::Recovery, header, payload),
-            WriteClass::Client if self.may_bypass_journal(&header) => {
-                (self.store).put_direct(header, payload, blob.grain_sums)
+            class @ WriteClass::Rewrite if active(Mutant::RewriteIsJournaled) => {
+                self.store.put_as(class, header, payload)
+            }
+            class @ (WriteClass::Client | WriteClass::Rewrite)
+                if self.may_bypass_journal(&header) =>
+            {
+                (self.store).put_direct(class, header, payload, blob.grain_sums)
             }
             class => self.store.put_as(class, header, payload),
         };

@@ -123,15 +123,16 @@ pub trait BlobStore: Send + Sync {
     /// Stores a blob durably, in place of any copy that has its name.
     fn put(&self, header: BlobHeader, payload: Bytes)
     -> BoxFuture<'static, Result<(), StoreFault>>;
-    /// As [`BlobStore::put`], and a large blob may bypass the journal. `grain_sums` has the checksums
+    /// As [`BlobStore::put_as`], and a large blob may bypass the journal. `grain_sums` has the checksums
     /// of the payload's whole grains, or is empty.
     fn put_direct(
         &self,
+        class: WriteClass,
         header: BlobHeader,
         payload: Bytes,
         _grain_sums: Vec<u64>,
     ) -> BoxFuture<'static, Result<(), StoreFault>> {
-        self.put(header, payload)
+        self.put_as(class, header, payload)
     }
     /// As [`BlobStore::put`], with the part of the reserve that `class` may take.
     fn put_as(

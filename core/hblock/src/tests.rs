@@ -13,4 +13,5 @@ mod read_cache;
 mod records;
 mod scrub;
 mod seal;
+mod space;
 mod write;

@@ -11,8 +11,10 @@
 mod coding;
 mod corrupt;
 mod demand;
+mod freed;
 mod levels;
 mod members;
+mod merging;
 mod placing;
 mod policies;
 mod proposals;
@@ -45,6 +47,7 @@ use reads::Reads;
 use watch_reports::WatchReports;
 
 pub use corrupt::CorruptionReports;
+pub(crate) use freed::Freed;
 pub(crate) use policies::PolicyCache;
 pub(crate) use reports::{Indexes, ReportDesk};
 
@@ -228,6 +231,11 @@ impl GroupService {
     /// Where requests for the report of `group` wait for its reconciler.
     pub(crate) fn reports(&self, group: GroupId) -> Arc<ReportDesk> {
         self.front(group).reports
+    }
+
+    /// What the entries that this node has proposed to `group` have freed.
+    pub(crate) fn freed(&self, group: GroupId) -> Arc<Freed> {
+        self.front(group).shard.freed
     }
 
     /// Remembers that `member` is retired, and so is every lower number of its store, as long as the
@@ -462,10 +470,10 @@ impl Asked<'_> {
             ShardRequest::Coding(CodingQuery::Rows { job, layer, from }) => {
                 Box::pin(self.coding_rows(job, layer, from)).await
             }
+            request @ ShardRequest::Scattered { .. } => Box::pin(self.scattered(request)).await,
             ShardRequest::Damage(query) => Box::pin(self.damage(query)).await,
             ShardRequest::Heat(report) => Ok(self.note_heat(&report)),
-            ShardRequest::Dedup(query) if query.is_hint() => {
-                let request = ShardRequest::Dedup(query);
+            ShardRequest::Dedup(ref query) if query.is_hint() => {
                 let ask = move |view: &dyn View, index| ask_shard(view, index, request);
                 reads::local(&self.replica, ask).await
             }
@@ -505,12 +513,6 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
             first_block: from,
             live_percent,
         } => query::sparse_below(view, index, (container, layer), from, live_percent),
-        ShardRequest::Scattered {
-            container,
-            layer,
-            first_block: from,
-            young_from,
-        } => crate::shard::merge::scattered(view, index, (container, layer), from, young_from),
         ShardRequest::Holdings { store, after } => query::holdings(view, store, after),
         ShardRequest::Statistics => Ok(ShardReply::Statistics(query::statistics(view)?)),
         ShardRequest::Usage {
@@ -538,6 +540,7 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
         ShardRequest::Damage(query) => crate::shard::damage::answer(view, &query),
         ShardRequest::Moving { to, from } => moving::page(view, to, &from),
         ShardRequest::Propose(_)
+        | ShardRequest::Scattered { .. }
         | ShardRequest::EnsurePlaced { .. }
         | ShardRequest::Substitute { .. }
         | ShardRequest::Replication { .. }

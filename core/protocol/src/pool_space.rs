@@ -1,5 +1,6 @@
 //! [`PoolSpace`]: what takes the space of a pool.
 
+use hedgerow_env::mutants::{Mutant, active};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::envelope;
@@ -27,11 +28,27 @@ pub struct PoolSpace {
 }
 
 impl PoolSpace {
-    /// What neither deleted data nor a reserve takes.
+    /// Live data and metadata. The journal has a fixed size, so it does not make a pool fuller.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
-        self.live_bytes + self.metadata_bytes + self.journal_bytes
+        let journal_bytes = self.journal_bytes * u64::from(active(Mutant::JournalCountsAsUsed));
+        self.live_bytes + self.metadata_bytes + journal_bytes
     }
+
+    /// How full the pool is; see [`used_percent`].
+    #[must_use]
+    pub fn used_percent(&self) -> u8 {
+        used_percent(self.used_bytes(), self.available_bytes)
+    }
+}
+
+/// The fullness that status, alerts and placement share: `used / (used + available)`, rounded down.
+/// It is 100 exactly when nothing is available.
+#[must_use]
+pub fn used_percent(used_bytes: u64, available_bytes: u64) -> u8 {
+    let (used, available) = (u128::from(used_bytes), u128::from(available_bytes));
+    let percent = (used * 100).checked_div(used + available).unwrap_or(100);
+    u8::try_from(percent).unwrap_or(100)
 }
 
 impl PoolReport {

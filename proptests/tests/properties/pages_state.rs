@@ -15,7 +15,7 @@ use hedgerow_env::{
     NodeId, PlacementEpoch, Sequence, StoreId, VirtualDiskId, WriterId,
 };
 use hedgerow_pages::root::RootMachine;
-use hedgerow_pages::shard::ShardMachine;
+use hedgerow_pages::shard::{ShardApplied, ShardMachine};
 use hedgerow_pages::{Machine, MemoryState};
 use hedgerow_protocol::{
     Commit, CommitExtent, CommitTarget, DedupCommand, Digest, DomainId, Fingerprint, GroupMember,
@@ -58,7 +58,7 @@ impl Tables {
 
     fn shard(&mut self, command: ShardCommand) {
         let outcomes = self.apply(&ShardMachine, &encode(&ShardBatch(vec![command])));
-        let outcomes: Vec<ShardOutcome> = decode(&outcomes).expect("outcomes");
+        let ShardApplied { outcomes, .. } = decode(&outcomes).expect("outcomes");
         assert!(
             !matches!(outcomes[0], ShardOutcome::Refused(_)),
             "{outcomes:?}"

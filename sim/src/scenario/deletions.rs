@@ -122,10 +122,7 @@ impl Cluster {
         let nodes = self.nodes().into_iter();
         let stores = nodes.flat_map(|(index, node)| self.stores_of(index, &node));
         let running = stores.filter(|store| store.journal().is_stopped().is_none());
-        let levels = running.map(|store| {
-            let space = store.space();
-            space.used_bytes() * 100 / (space.used_bytes() + space.available_bytes).max(1)
-        });
+        let levels = running.map(|store| u64::from(store.space().used_percent()));
         levels.max().unwrap_or(0)
     }
 

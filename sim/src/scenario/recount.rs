@@ -193,6 +193,10 @@ fn compare_pool(
             "`status` says that {available} bytes are available, and its files leave only {room}"
         ));
     }
+    if pool.used_bytes != Some(live + space.metadata_bytes) {
+        let used = pool.used_bytes;
+        return Err(format!("`status` counts {used:?} used bytes of {space:?}"));
+    }
     let used = live + space.metadata_bytes + space.journal_bytes;
     let kept = files.max(used) + pool.capacity_bytes / RESERVE_SHARE_MAX;
     if available + kept < pool.capacity_bytes && cluster.plan().aged.is_none() {

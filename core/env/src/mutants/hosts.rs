@@ -71,6 +71,16 @@ macro_rules! catalogue_with_hosts {
         MigrationIgnoresOlderNode = "migration-ignores-older-node",
         /// A migration goes on to the newest feature level, which only an operator may choose.
         MigrationOvershoots = "migration-overshoots",
+        /// A large rewrite goes through the journal, and so is written twice.
+        RewriteIsJournaled = "rewrite-is-journaled",
+        /// A window on flash is merged as early as one on a hard disk.
+        FlashMergedEarly = "flash-merged-early",
+        /// A large blob that a commit has freed waits for the next round of COLLECT.
+        FreedNameWaits = "freed-name-waits",
+        /// The journal counts as used space.
+        JournalCountsAsUsed = "journal-counts-as-used",
+        /// A store takes a blob of a write log although it has no room to drain its logs.
+        LogOutgrowsDrain = "log-outgrows-drain",
     }};
 }
 

@@ -23,7 +23,7 @@ use hedgerow_disk::{
 };
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{AbortOnDrop, BlobName, BoxFuture, DiskError, Env, StoreId, Timeslice};
-use hedgerow_protocol::{BlobGrains, BlobHeader, GrainMask, UnitRecord, decode, encode};
+use hedgerow_protocol::{BlobGrains, BlobHeader, GrainMask, LOG_INDEX, UnitRecord, decode, encode};
 
 use super::ReadCache;
 use super::control_keys::{decode_key, encode_key};
@@ -424,12 +424,13 @@ impl BlobStore for DiskStore {
 
     fn put_direct(
         &self,
+        class: WriteClass,
         header: BlobHeader,
         payload: Bytes,
         grain_sums: Vec<u64>,
     ) -> BoxFuture<'static, Result<(), StoreFault>> {
         let (store, direct) = (self.shared.store.clone(), Some(grain_sums));
-        Box::pin(put(store, WriteClass::Client, header, payload, direct))
+        Box::pin(put(store, class, header, payload, direct))
     }
 
     fn read_units(
@@ -496,10 +497,11 @@ impl BlobStore for DiskStore {
                 }
             }
             // Durability is of a prefix: the last receipt speaks for all.
-            match last {
-                Some(receipt) => receipt.durable().await.map_err(stopped),
-                None => Ok(()),
+            if let Some(receipt) = last {
+                receipt.durable().await.map_err(stopped)?;
+                store.reclaim();
             }
+            Ok(())
         })
     }
 
@@ -590,10 +592,15 @@ async fn put(
     direct: Option<Vec<u64>>,
 ) -> Result<(), StoreFault> {
     let bytes = payload.len() as u64;
+    let is_logged = class == WriteClass::Client && header.name.container.index == LOG_INDEX;
+    if is_logged && !store.has_room_to_drain(bytes) {
+        return Err(StoreFault::Full);
+    }
     store.admit(class, bytes).await.map_err(fault)?;
     let encoded = encode(&header);
     if let Some(sums) = direct {
-        let direct = store.put_direct_hashed(header.name, encoded.clone(), payload.clone(), &sums);
+        let direct =
+            store.put_direct_as(class, header.name, encoded.clone(), payload.clone(), &sums);
         if direct.await.map_err(fault)? {
             return Ok(());
         }

@@ -209,9 +209,14 @@ fn a_small_read_gets_its_grain_alone_and_reads_no_other_the_second_time() {
         unit.encoding = UnitEncoding::Grains { absent };
         unit.digest = unit.digest_of(&payload);
         let (digest, pool) = (unit.digest, open(&env).await);
-        pool.put_direct(header, payload.clone(), Vec::new())
-            .await
-            .unwrap();
+        pool.put_direct(
+            hedgerow_disk::WriteClass::Client,
+            header,
+            payload.clone(),
+            Vec::new(),
+        )
+        .await
+        .unwrap();
         let (hblock, store) = serve(&env, &Arc::default(), pool).await;
         let read = async |grain: usize| {
             let (name, units) = (name(1), vec![0]);

@@ -89,15 +89,9 @@ fn condition(store: &Store) -> Option<StoreCondition> {
         }
         None => None,
     };
-    let space = store.space();
-    let used = u128::from(space.used_bytes());
-    let percent = used * 100 / (used + u128::from(space.available_bytes)).max(1);
     Some(StoreCondition {
         store: store.id(),
-        used_percent: match space.available_bytes == 0 {
-            true => 100,
-            false => u8::try_from(percent.min(99)).expect("below 100"),
-        },
+        used_percent: store.space().used_percent(),
         failure,
     })
 }

@@ -1,8 +1,8 @@
 //! A shard's leader tells stores when their feeds have new entries, so that idle stores can poll
 //! rarely.
 //!
-//! Invariants: a store gets at most one hint a round from each shard; an idle shard sends none; a
-//! lost hint only delays a store until its next poll.
+//! Invariants: a store gets at most one hint from each shard for each round and each COLLECT; an
+//! idle shard sends none; a lost hint only delays a store until its next poll.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,14 +32,15 @@ struct Unannounced {
 impl Drivers {
     /// Sends the hints of one shard, as long as it is led here.
     pub(super) async fn hints(self, group: GroupId) {
-        let mut unannounced = Unannounced::default();
+        let (mut unannounced, freed) = (Unannounced::default(), self.service.freed(group));
         while let Some((replica, _)) = self.leading(group) {
-            let round = self.env.sleep(self.config.round);
+            let round = (self.env).timeout(self.config.round, freed.collected.notified());
             let cluster = self.client.directory().view();
             if replica.applied_index() != unannounced.index {
                 unannounced.read(&replica, &cluster).await;
             }
-            join(self.send_hints(group, &cluster, &mut unannounced), round).await;
+            let hints = self.send_hints(group, &cluster, &mut unannounced);
+            let ((), _is_early) = join(hints, round).await;
         }
     }
 

@@ -1,7 +1,10 @@
 //! The housekeeping of a shard's leader: collect what is free, go on with feeds, and start the
 //! work of deduplication when there is any.
+//!
+//! Large blobs are collected as soon as an entry frees them. Small ones and dead grains wait for a round.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use hedgerow_env::{GroupId, Knob, event};
 use hedgerow_protocol::{GroupBody, ShardCommand, ShardRequest};
@@ -24,6 +27,9 @@ const SWEEP_STEPS: usize = 16;
 const TRIM_ROUNDS: u64 = 5;
 /// It tells them in every round once some store is this full.
 const TRIM_AT_ONCE_PERCENT: u8 = 50;
+
+/// Freed names gather for this long. Stores pull their feeds no more often.
+const GATHER_TIME: Duration = Duration::from_millis(50);
 
 /// What decides whether there is anything to do: the term, and the index that was applied last.
 type Standing = (u64, u64);
@@ -57,8 +63,36 @@ impl Drivers {
                 rests &= self.sweep(group, &replica).await;
                 at_rest = rests.then_some(standing);
             }
-            self.env.sleep(self.config.round).await;
+            self.collect_until_next_round(group, &replica).await;
         }
+    }
+
+    /// Waits for a round, and meanwhile collects the large blobs that entries free.
+    async fn collect_until_next_round(&self, group: GroupId, replica: &Arc<dyn GroupReplica>) {
+        let (freed, end) = (
+            self.service.freed(group),
+            self.env.now() + self.config.round,
+        );
+        while self.env.now() < end && self.env.deadline(end, freed.arrival()).await.is_ok() {
+            self.env.sleep(GATHER_TIME).await;
+            let names = freed.take();
+            let ask = move |view: &dyn View, _| work::collectable_among(view, &names, false);
+            // The next round finds what fails here, or is not settled yet.
+            if let Ok((commands, _)) = read_local(replica, ask).await {
+                self.propose_collect(group, &commands).await;
+            }
+        }
+    }
+
+    /// Whether all of `commands` were proposed. The stores get their hints at once.
+    async fn propose_collect(&self, group: GroupId, commands: &[ShardCommand]) -> bool {
+        for some in commands.chunks(Knob::RoundCommands.of(ROUND_COMMANDS)) {
+            if !self.propose_shard(group, some.to_vec()).await {
+                return false;
+            }
+            self.service.freed(group).collected.notify_one();
+        }
+        true
     }
 
     fn is_short_of_room(&self) -> bool {
@@ -94,10 +128,8 @@ impl Drivers {
                     }
                 };
             rests &= commands.is_empty() && !has_left_out;
-            for some in commands.chunks(Knob::RoundCommands.of(ROUND_COMMANDS)) {
-                if !self.propose_shard(group, some.to_vec()).await {
-                    return (false, has_dedup_work);
-                }
+            if !self.propose_collect(group, &commands).await {
+                return (false, has_dedup_work);
             }
             if cursor.is_empty() {
                 break;

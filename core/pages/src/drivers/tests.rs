@@ -1,11 +1,12 @@
 //! The leaders' duties on one node in virtual time: real RPC and service, groups in memory.
 
 mod dedup;
+mod freeing;
 mod history;
 mod reconciling;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -73,7 +74,10 @@ impl Service for NodeService {
 }
 
 /// Stands for a store that runs: it takes every hint.
-struct RunningStore;
+#[derive(Default)]
+struct RunningStore {
+    hints: AtomicU64,
+}
 
 impl Service for RunningStore {
     fn call(
@@ -82,6 +86,7 @@ impl Service for RunningStore {
         _request: Message,
         _deadline: Instant,
     ) -> BoxFuture<'static, Result<Message, Refusal>> {
+        self.hints.fetch_add(1, Ordering::Relaxed);
         Box::pin(async { Ok(Message::new(encode(&HBlockReply::Done), Bytes::new())) })
     }
 }
@@ -91,6 +96,7 @@ struct Cluster {
     client: GroupClient,
     service: GroupService,
     replicas: Arc<FakeReplicas>,
+    store: Arc<RunningStore>,
 }
 
 fn record(id: u64) -> NodeRecord {
@@ -143,7 +149,8 @@ impl Cluster {
             replicas: Arc::clone(&replicas),
         };
         rpc.serve(ServiceId(SERVICE_NODE), Arc::new(nodes));
-        rpc.serve(ServiceId(SERVICE_HBLOCK), Arc::new(RunningStore));
+        let store = Arc::<RunningStore>::default();
+        rpc.serve(ServiceId(SERVICE_HBLOCK), store.clone());
         let client = GroupClient::new(env.clone(), rpc, directory);
         let config = DriverConfig {
             shards: 2,
@@ -161,6 +168,7 @@ impl Cluster {
             client,
             service,
             replicas,
+            store,
         };
         let done = cluster.root(RootCommand::Initialise {
             cluster: ClusterId(1),
@@ -224,6 +232,11 @@ impl Cluster {
 
     /// Writes the first block of a container twice; the name that is then free.
     async fn overwritten(&self, grant: &Grant, container: ContainerId) -> BlobName {
+        self.overwritten_by(1, grant, container).await
+    }
+
+    /// The same for the first `blocks` blocks.
+    async fn overwritten_by(&self, blocks: u32, grant: &Grant, container: ContainerId) -> BlobName {
         let group = self.client.directory().shard_of(container).unwrap();
         let place = ShardCommand::Place {
             container,
@@ -256,11 +269,11 @@ impl Cluster {
                 low_water: Sequence(sequence),
                 extents: vec![CommitExtent {
                     first_block: 0,
-                    blocks: 1,
+                    blocks,
                     target: data,
                 }],
                 acknowledged: vec![StoreId(10)],
-                stored_bytes: 512,
+                stored_bytes: 512 * blocks,
             };
             let outcome = self.shard(group, ShardCommand::Commit(commit)).await;
             assert!(

@@ -17,8 +17,9 @@ use hedgerow_protocol::{
 };
 use tokio::sync::oneshot;
 
-use super::Failure;
+use super::{Failure, Freed};
 use crate::replica::{GroupReplica, ProposeError};
+use crate::shard::ShardApplied;
 
 /// Entries proposed and not yet applied: enough to keep a disk and the network busy, few enough
 /// that commands gather while they are.
@@ -39,9 +40,12 @@ const QUEUE_BYTES: usize = 16 << 20;
 pub(super) trait Kind: Send + Sync + 'static {
     type Command: Send + 'static;
     type Outcome: Send + 'static;
-    type Outcomes: Envelope + Into<Vec<Self::Outcome>>;
+    /// What its machine answers to an entry.
+    type Applied: Envelope;
 
     fn encode(commands: Vec<Self::Command>) -> Bytes;
+    /// The outcomes of an entry. The blobs that it has freed go to `freed`.
+    fn outcomes(applied: Self::Applied, freed: &Freed) -> Vec<Self::Outcome>;
     /// About how many bytes a command takes.
     fn weight(command: &Self::Command) -> usize;
     /// Whether nobody minds that it is applied [`PATIENCE`] later.
@@ -55,7 +59,11 @@ pub(super) struct RootKind;
 impl Kind for RootKind {
     type Command = RootCommand;
     type Outcome = RootOutcome;
-    type Outcomes = Vec<RootOutcome>;
+    type Applied = Vec<RootOutcome>;
+
+    fn outcomes(applied: Self::Applied, _freed: &Freed) -> Vec<RootOutcome> {
+        applied
+    }
 
     fn encode(commands: Vec<RootCommand>) -> Bytes {
         encode(&RootBatch(commands))
@@ -95,7 +103,12 @@ pub(super) struct ShardKind;
 impl Kind for ShardKind {
     type Command = ShardCommand;
     type Outcome = ShardOutcome;
-    type Outcomes = Vec<ShardOutcome>;
+    type Applied = ShardApplied;
+
+    fn outcomes(applied: ShardApplied, freed: &Freed) -> Vec<ShardOutcome> {
+        freed.add(applied.freed);
+        applied.outcomes
+    }
 
     fn encode(commands: Vec<ShardCommand>) -> Bytes {
         encode(&ShardBatch(commands))
@@ -173,6 +186,7 @@ struct Queue<K: Kind> {
 pub(super) struct Proposals<K: Kind> {
     env: Env,
     queue: Arc<Mutex<Queue<K>>>,
+    pub(super) freed: Arc<Freed>,
 }
 
 impl<K: Kind> Clone for Proposals<K> {
@@ -180,6 +194,7 @@ impl<K: Kind> Clone for Proposals<K> {
         Self {
             env: self.env.clone(),
             queue: Arc::clone(&self.queue),
+            freed: Arc::clone(&self.freed),
         }
     }
 }
@@ -196,6 +211,7 @@ impl<K: Kind> Proposals<K> {
         Self {
             env,
             queue: Arc::new(Mutex::new(queue)),
+            freed: Arc::default(),
         }
     }
 
@@ -304,8 +320,8 @@ impl<K: Kind> Proposals<K> {
         }
         let expected = commands.len();
         let mut outcomes = match replica.propose(K::encode(commands)).await {
-            Ok(applied) => match decode::<K::Outcomes>(&applied.outcomes) {
-                Ok(outcomes) => outcomes.into(),
+            Ok(applied) => match decode(&applied.outcomes) {
+                Ok(applied) => K::outcomes(applied, &self.freed),
                 Err(error) => {
                     let reason = error.to_string();
                     return refuse::<K>(callers, &ProposeError::Unknown { reason }.into());

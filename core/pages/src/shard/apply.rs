@@ -76,6 +76,8 @@ pub(super) struct Apply<'a> {
     retentions: BTreeMap<VirtualDiskId, Retention>,
     /// The row that [`Self::read_to_change`] has read last, until it is written.
     last_read: Option<Pair>,
+    /// The large blobs that this entry has freed. They are no part of the state.
+    pub(super) freed: Vec<BlobName>,
 }
 
 impl<'a> Apply<'a> {
@@ -96,6 +98,7 @@ impl<'a> Apply<'a> {
             floors: BTreeMap::new(),
             retentions: BTreeMap::new(),
             last_read: None,
+            freed: Vec::new(),
         })
     }
 

@@ -18,6 +18,9 @@ use super::rows::{BlobRow, ContainerRow};
 use crate::fields::{Put, Take};
 use crate::state::StateError;
 
+/// A blob that frees this much is collected at once. Smaller ones are not worth an entry of their own.
+const LARGE_BYTES: u32 = 64 << 10;
+
 /// Sums over blobs whose grains are counted. In a container's row the default takes no bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Tally {
@@ -155,6 +158,9 @@ impl Apply<'_> {
         self.forget_blob(name, &blob, before)?;
         if collect {
             self.put(&keys::free(name), &[])?;
+            if blob.stored_bytes >= LARGE_BYTES && !active(Mutant::FreedNameWaits) {
+                self.freed.push(name);
+            }
         }
         Ok(())
     }

@@ -1,7 +1,9 @@
 //! [`ShardMachine`]: the commands of one log entry, in order.
 
 use bytes::Bytes;
-use hedgerow_protocol::{ShardBatch, ShardCommand, ShardOutcome, decode, encode};
+use hedgerow_env::BlobName;
+use hedgerow_protocol::{Envelope, ShardBatch, ShardCommand, ShardOutcome, decode, encode};
+use serde::{Deserialize, Serialize};
 
 use super::apply::{Apply, Stop};
 use super::place::Proposal;
@@ -16,6 +18,20 @@ use crate::state::{Machine, StateError, Update, View, check_level};
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ShardMachine;
 
+/// What one log entry did. It goes from the machine to the proposer in the same process.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardApplied {
+    /// One for each command.
+    pub outcomes: Vec<ShardOutcome>,
+    /// The large blobs that the commands have freed.
+    pub freed: Vec<BlobName>,
+}
+
+impl Envelope for ShardApplied {
+    const KIND: u16 = 617;
+    const VERSION: u16 = 1;
+}
+
 impl ShardMachine {
     /// Applies `commands` as the log entry at `index`, and answers each.
     ///
@@ -26,6 +42,14 @@ impl ShardMachine {
         index: u64,
         commands: &[ShardCommand],
     ) -> Result<Vec<ShardOutcome>, StateError> {
+        Ok(Self::apply_entry(state, index, commands)?.outcomes)
+    }
+
+    fn apply_entry(
+        state: &mut dyn Update,
+        index: u64,
+        commands: &[ShardCommand],
+    ) -> Result<ShardApplied, StateError> {
         let mut apply = Apply::new(state, index)?;
         let mut outcomes = Vec::with_capacity(commands.len());
         for command in commands {
@@ -35,8 +59,9 @@ impl ShardMachine {
                 Err(Stop::State(error)) => return Err(error),
             });
         }
+        let freed = std::mem::take(&mut apply.freed);
         apply.finish()?;
-        Ok(outcomes)
+        Ok(ShardApplied { outcomes, freed })
     }
 
     /// The feature level that the group's log has committed.
@@ -61,7 +86,7 @@ impl Machine for ShardMachine {
         let ShardBatch(commands) = decode(batch).map_err(|error| {
             StateError::Damaged(format!("entry {index} of a shard's log: {error}"))
         })?;
-        Ok(encode(&Self::apply_commands(state, index, &commands)?))
+        Ok(encode(&Self::apply_entry(state, index, &commands)?))
     }
 
     fn check_level(&self, state: &dyn View) -> Result<(), StateError> {

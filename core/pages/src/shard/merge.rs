@@ -5,12 +5,13 @@
 //! fewer changes of blob or unit along its addresses than before, so merging ends.
 //! Does not: move history rows. The blobs that only they keep alive become mostly dead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, ContainerId, Knob, LayerId};
 use hedgerow_protocol::{
-    BLOB_BYTES_MAX, MOVES_MAX, MapTarget, Relocate, ShardOutcome, ShardReply, UNIT_BYTES_MAX,
-    Version,
+    BLOB_BYTES_MAX, GRAIN_BLOCKS, MOVES_MAX, MapTarget, Relocate, Residence, ShardOutcome,
+    ShardReply, UNIT_BYTES_MAX, Version,
 };
 
 use super::apply::{Apply, Stop};
@@ -24,7 +25,7 @@ use crate::state::{StateError, View};
 /// The blocks of a full blob. Groups end at multiples of it, as large writes and reads do.
 const WINDOW_BLOCKS: u32 = BLOB_BYTES_MAX / 512;
 /// A group is merged if it lies in so many blobs, and has at most [`SMALL_BLOCKS`] for each of them.
-/// One MiB is thus rewritten for no fewer than 15 new pieces.
+/// On a hard disk one MiB is thus rewritten for no fewer than 15 new pieces.
 const BLOBS_MIN: usize = 8;
 const SMALL_BLOCKS: usize = UNIT_BYTES_MAX as usize / 512;
 /// It is also merged if it lies in so many units, as batches of small writes leave it. A merged blob
@@ -71,14 +72,43 @@ fn is_scattered(group: &[Entry]) -> bool {
     units.len() >= UNITS_MIN || blobs.len() >= BLOBS_MIN && blocks <= blobs.len() * SMALL_BLOCKS
 }
 
+/// Whether half of the bytes of `window` lie in small pieces: in blobs that have less than [`SMALL_BLOCKS`] of
+/// it, or in units that have one grain of it. A merge then rewrites at most two bytes for each that was written.
+fn is_mostly_small(window: &[Entry]) -> bool {
+    let mut units = BTreeMap::<(BlobName, u16), u32>::new();
+    for (unit, blocks) in window
+        .iter()
+        .filter_map(|it| Some((unit_of(it)?, it.blocks)))
+    {
+        *units.entry(unit).or_default() += blocks;
+    }
+    let (units, mut small, mut all) = (Vec::from_iter(units), 0, 0);
+    for blob in units.chunk_by(|(one, _), (next, _)| one.0 == next.0) {
+        let sizes = || blob.iter().map(|(_, blocks)| *blocks);
+        let blocks: u32 = sizes().sum();
+        all += blocks;
+        small += match (blocks as usize) < SMALL_BLOCKS {
+            true => blocks,
+            false => sizes().filter(|blocks| *blocks <= GRAIN_BLOCKS).sum(),
+        };
+    }
+    2 * small >= all
+}
+
 /// Whether merging `group` speeds up a large read, or saves many blobs. A write log's drains leave a
-/// sparse disk in many units of large blobs, where it would do neither.
-fn is_worth_merging(view: &dyn View, group: &[Entry]) -> Result<bool, StateError> {
+/// sparse disk in many units of large blobs, where it would do neither. Flash has no seeks, so a few small
+/// pieces cost its reads less than their merge would cost the drive.
+fn is_worth_merging(
+    view: &dyn View,
+    group: &[Entry],
+    drives: Residence,
+) -> Result<bool, StateError> {
     if !is_scattered(group) {
         return Ok(false);
     }
     let mut windows = group.chunk_by(|one, next| window(one) == window(next));
-    if windows.any(is_scattered) {
+    let seeks = drives == Residence::Hdd || active(Mutant::FlashMergedEarly);
+    if windows.any(|window| is_scattered(window) && (seeks || is_mostly_small(window))) {
         return Ok(true);
     }
     let (blobs, mut tiny) = (group.iter().filter_map(unit_of).map(|(blob, _)| blob), 0);
@@ -89,8 +119,8 @@ fn is_worth_merging(view: &dyn View, group: &[Entry]) -> Result<bool, StateError
     Ok(tiny >= BLOBS_MIN)
 }
 
-/// Answers the first group of a layer, from `first_block` on, that is worth merging, after a bounded
-/// number of entries. Writes of `young_from` or later are left out: they may soon be overwritten.
+/// Answers the first group of a layer, from `first_block` on, that is worth merging on `drives`, after a
+/// bounded number of entries. Writes of `young_from` or later are left out: they may soon be overwritten.
 ///
 /// # Errors
 /// [`StateError`].
@@ -98,8 +128,8 @@ pub fn scattered(
     view: &dyn View,
     index: u64,
     (container, layer): (ContainerId, LayerId),
-    first_block: u32,
-    young_from: Version,
+    (first_block, young_from): (u32, Version),
+    drives: Residence,
 ) -> Result<ShardReply, StateError> {
     let at = LayerAt::of(container, layer);
     let is_merged = first_block == 0 && is_in_large_pieces(view, container, layer)?;
@@ -125,7 +155,7 @@ pub fn scattered(
             if later.is_empty() && from.is_some() && group.len() < page.len() {
                 // The next page may have more of this group.
                 from = Some(group[0].first_block);
-            } else if is_worth_merging(view, group)? {
+            } else if is_worth_merging(view, group, drives)? {
                 found = group.iter().map(Entry::extent).collect();
                 from = later.first().map(|entry| entry.first_block).or(from);
             }

@@ -55,7 +55,7 @@ mod tables;
 pub mod usage;
 pub mod work;
 
-pub use machine::ShardMachine;
+pub use machine::{ShardApplied, ShardMachine};
 
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use hedgerow_env::{ContainerId, Knob, Sequence, WriterId};
+use hedgerow_env::{BlobName, ContainerId, Knob, Sequence, WriterId};
 use hedgerow_protocol::{NAMES_MAX, NameState, ShardCommand};
 
 use super::blobs::state_without_blob;
@@ -54,11 +54,19 @@ pub(crate) fn collectable_of(
     cursor: &mut Cursor,
     trims: bool,
 ) -> Result<(Vec<ShardCommand>, bool), StateError> {
-    let (own, mut has_left_out) = (Own::of(view)?, false);
-    let mut found = BTreeMap::<(ContainerId, WriterId), Vec<Sequence>>::new();
     let rows = page(view, keys::FREE, cursor, Knob::CollectPage.of(STEP_ROWS))?;
     let names = rows.iter().map(|(key, _)| keys::name_of_key(key));
-    let names = names.collect::<Result<Vec<_>, _>>()?;
+    collectable_among(view, &names.collect::<Result<Vec<_>, _>>()?, trims)
+}
+
+/// The same among `names`, which ascend.
+pub(crate) fn collectable_among(
+    view: &dyn View,
+    names: &[BlobName],
+    trims: bool,
+) -> Result<(Vec<ShardCommand>, bool), StateError> {
+    let (own, mut has_left_out) = (Own::of(view)?, false);
+    let mut found = BTreeMap::<(ContainerId, WriterId), Vec<Sequence>>::new();
     for names in names.chunk_by(|a, b| (a.container, a.writer) == (b.container, b.writer)) {
         let (container, writer) = (names[0].container, names[0].writer);
         if !own.has(container) {

@@ -2,7 +2,7 @@
 //! that was never split.
 
 use hedgerow_env::{BlobName, ContainerId, GroupId, LayerId, MapEpoch, StoreId};
-use hedgerow_pages::shard::{ShardMachine, moving, query, split};
+use hedgerow_pages::shard::{ShardApplied, ShardMachine, moving, query, split};
 use hedgerow_pages::{Machine, MemoryState};
 use hedgerow_protocol::{
     Change, MapView, NameState, ShardBatch, ShardCommand, ShardOutcome, ShardRange, ShardRefusal,
@@ -28,7 +28,7 @@ impl Shard {
         let before = self.state.clone();
         let batch = encode(&ShardBatch(vec![command.clone()]));
         let outcomes = ShardMachine.apply(&mut self.state, self.index, &batch);
-        let outcomes: Vec<ShardOutcome> = decode(&outcomes.expect("memory")).expect("outcomes");
+        let ShardApplied { outcomes, .. } = decode(&outcomes.expect("memory")).expect("outcomes");
         let [outcome] = <[ShardOutcome; 1]>::try_from(outcomes).expect("one for each");
         if matches!(outcome, ShardOutcome::Refused(_)) {
             assert_eq!(self.state, before, "a refusal changes nothing");

@@ -38,7 +38,8 @@ impl Machine for Slow {
             let next = (step + 1 < STEPS).then(|| vec![step + 1]);
             outcomes.push(ShardOutcome::History(HistoryOutcome::Step { next }));
         }
-        Ok(encode(&outcomes))
+        let freed = Vec::new();
+        Ok(encode(&crate::shard::ShardApplied { outcomes, freed }))
     }
 
     fn check_level(&self, state: &dyn View) -> Result<(), StateError> {

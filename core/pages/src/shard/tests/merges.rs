@@ -1,7 +1,7 @@
 //! SCATTERED and MERGE.
 
 use hedgerow_env::Random;
-use hedgerow_protocol::{LEVEL_STAGING, Move, Relocate, Version};
+use hedgerow_protocol::{LEVEL_STAGING, Move, Relocate, Residence, Version};
 
 use super::relocations::moves;
 use super::*;
@@ -26,12 +26,27 @@ fn written(pieces: impl IntoIterator<Item = u32>) -> Shard {
 }
 
 fn listed(shard: &Shard, first_block: u32, young: u64) -> (Vec<MapExtent>, Option<u32>) {
+    listed_on(Residence::Hdd, shard, first_block, young)
+}
+
+fn listed_on(
+    drives: Residence,
+    shard: &Shard,
+    first_block: u32,
+    young: u64,
+) -> (Vec<MapExtent>, Option<u32>) {
     let young_from = Version {
         writer: WriterId(1),
         sequence: Sequence(young),
     };
     let at = (home(), LayerId(1));
-    match scattered(&shard.state, shard.index, at, first_block, young_from) {
+    match scattered(
+        &shard.state,
+        shard.index,
+        at,
+        (first_block, young_from),
+        drives,
+    ) {
         Ok(ShardReply::Sparse { view, next }) => (view.extents, next),
         other => panic!("expected ranges, got {other:?}"),
     }
@@ -114,6 +129,34 @@ fn a_disk_written_at_random_ends_up_as_if_written_in_order() {
     assert_eq!(blobs(&shard), 4);
     assert_eq!(shard.view(&[1], 0, 8192).extents.len(), 64);
     assert_eq!(pass(&mut shard, 2010), 0);
+}
+
+#[test]
+fn a_window_on_flash_is_merged_only_once_half_of_it_is_in_small_pieces() {
+    let mut shard = written(0..256);
+    assert_eq!(pass(&mut shard, 300), 1);
+    let mut first_listed = [None; 2];
+    for pieces in 1..=128 {
+        let sequence = 400 + u64::from(pieces);
+        // As in a drain, the piece is part of a large blob.
+        let mut commit = write(sequence, (pieces - 1) * 16, 8);
+        let mut elsewhere = write(sequence, pieces * 2048, 128).extents[0];
+        if let hedgerow_protocol::CommitTarget::Data { unit, .. } = &mut elsewhere.target {
+            *unit = 1;
+        }
+        commit.extents.push(elsewhere);
+        commit.stored_bytes *= 17;
+        shard.committed(commit);
+        for (first, drives) in first_listed
+            .iter_mut()
+            .zip([Residence::Hdd, Residence::Flash])
+        {
+            let (extents, _) = listed_on(drives, &shard, 0, ALL_OLD);
+            let is_listed = extents.first().is_some_and(|it| it.first_block == 0);
+            *first = first.or(is_listed.then_some(pieces));
+        }
+    }
+    assert_eq!(first_listed, [Some(15), Some(128)]);
 }
 
 #[test]

@@ -138,7 +138,8 @@ impl Shard {
             .apply(&mut self.state, self.index, &batch)
             .expect("a state in memory does not fail");
         audit::check(&self.state);
-        decode(&outcomes).expect("the machine encodes what it answers")
+        let applied: crate::shard::ShardApplied = decode(&outcomes).expect("it encodes its answer");
+        applied.outcomes
     }
 
     fn run(&mut self, command: ShardCommand) -> ShardOutcome {

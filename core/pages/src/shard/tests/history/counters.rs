@@ -165,7 +165,15 @@ fn a_map_of_whole_units_is_not_searched_for_what_to_merge() {
             writer: WriterId(9),
             sequence: Sequence(1),
         };
-        match merge::scattered(view, 9, (home(), LayerId(1)), 0, young_from).unwrap() {
+        match merge::scattered(
+            view,
+            9,
+            (home(), LayerId(1)),
+            (0, young_from),
+            hedgerow_protocol::Residence::Hdd,
+        )
+        .unwrap()
+        {
             ShardReply::Sparse { view, .. } => view.extents.len(),
             other => panic!("{other:?}"),
         }
