@@ -128,7 +128,7 @@ pub struct PoolReport {
     pub residence: Residence,
     /// Its configured capacity in bytes.
     pub capacity_bytes: u64,
-    /// Bytes of live data, the journal and metadata.
+    /// Bytes of live data and metadata. A node of 1.0.0 adds the journal.
     pub used_bytes: Option<u64>,
     /// Bytes that blobs can still take; 0 while the pool refuses writes.
     pub available_bytes: Option<u64>,

@@ -184,6 +184,8 @@ pub(super) fn resync(
     }
     if matches!(mirror.role, Demoted(_)) {
         membership::release_unshared(state, index, mirror, common, lacking)?;
+        // What it could not snapshot as the primary says nothing of what it can copy.
+        mirror.set_left_out(&LeftOut::default());
     }
     // A point without a snapshot is no base, and nothing to promote.
     let kept = (common.or(mirror.newest())).filter(|_| !mirror.members.is_empty());
