@@ -36,12 +36,22 @@ const WATCHED_MAX: usize = 64;
 
 /// Keeps the cleaner from copying data that is about to die, as that ahead of a sequential overwrite is.
 #[derive(Debug, Default)]
-pub(crate) struct Watch(BTreeMap<u64, (Instant, u64)>);
+pub(crate) struct Watch {
+    segments: BTreeMap<u64, (Instant, u64)>,
+    /// When a blob was last deleted.
+    pub(crate) deleted: Option<Instant>,
+}
 
 impl Watch {
+    /// Whether more data may be about to die.
+    fn is_needed(&self, inner: &Inner) -> bool {
+        let is_recent = |at| inner.env.now().since(at) < WATCH_TIME;
+        inner.extents.is_busy() || self.deleted.is_some_and(is_recent)
+    }
+
     /// The first of `candidates`, each with its live bytes, that has stopped dying.
     fn settled(&mut self, now: Instant, candidates: &[(u64, u64)]) -> Option<u64> {
-        let (former, mut settled) = (std::mem::take(&mut self.0), None);
+        let (former, mut settled) = (std::mem::take(&mut self.segments), None);
         for &(segment, live_bytes) in candidates {
             let (since, before) = former.get(&segment).copied().unwrap_or((now, live_bytes));
             let is_dying = live_bytes < before - before / DYING_SHARE;
@@ -50,7 +60,7 @@ impl Watch {
             } else {
                 (since, before)
             };
-            self.0.insert(segment, watched);
+            self.segments.insert(segment, watched);
             settled = settled.or((now.since(watched.0) >= WATCH_TIME).then_some(segment));
         }
         settled
@@ -97,7 +107,7 @@ pub(crate) async fn clean(
         };
         let candidates = inner.extents.to_compact(dead_percent, &kept, WATCHED_MAX);
         let victim = match &mut watch {
-            Some(watch) if shortage == Shortage::None && inner.extents.is_busy() => {
+            Some(watch) if shortage == Shortage::None && watch.is_needed(inner) => {
                 watch.settled(inner.env.now(), &candidates)
             }
             _ => candidates.first().map(|(segment, _)| *segment),

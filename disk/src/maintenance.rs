@@ -81,7 +81,8 @@ pub(crate) async fn run(
 async fn reclaims(inner: &Inner) {
     loop {
         inner.reclaim.notified().await;
-        let _worker = inner.worker.lock().await;
+        let mut worker = inner.worker.lock().await;
+        worker.watch.deleted = Some(inner.env.now());
         if inner.journal.is_stopped().is_some() {
             return;
         }
