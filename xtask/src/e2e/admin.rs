@@ -144,7 +144,10 @@ impl Operator {
         })?;
         let capacity = (40_u64 << 30) + (512 << 50);
         ensure!(status["capacity_bytes"] == capacity, "{status}");
-        ensure!(status["used_bytes"].as_u64() > Some(0), "{status}");
+        let sum = |pointer| crate::cluster::pool_sum(&status, pointer);
+        ensure!(sum("/space/journal_bytes") > Some(0), "{status}");
+        let used = sum("/space/metadata_bytes").context("a pool has no figures")?;
+        ensure!(status["used_bytes"] == used, "{status}");
         let text = expected(&mut self.0.command("status"))?;
         ensure!(
             text.contains("warning: pool pool-0 of node node-3 has a capacity of 512 PiB"),
