@@ -163,13 +163,12 @@ impl Disks {
             return self.propose_deletion(&deletion.name, plain).await;
         }
         if !entry.options.is_bucket() {
-            if !deletion.force {
-                if let Some(client) = self.holders.stalled_client(&entry).boxed().await {
-                    return Err(in_use(&entry.record.name, &format!("in use by {client}")));
-                }
-                self.await_idle(entry.record).boxed().await?;
+            if deletion.force {
+                return self.propose_deletion(&deletion.name, plain).await;
             }
-            return self.propose_deletion(&deletion.name, plain).await;
+            let attempt = |entry| self.delete_when_idle(entry, plain.clone()).boxed();
+            let deleting = self.holders.between_attachments(entry, attempt);
+            return deleting.boxed().await;
         }
         if deletion.force {
             let commands = (plain, command(true));
@@ -208,6 +207,19 @@ impl Disks {
             has_more = is_full;
         }
         Ok(())
+    }
+
+    async fn delete_when_idle(
+        &self,
+        entry: DiskEntry,
+        command: RootCommand,
+    ) -> Result<Option<DiskRecord>, AdminError> {
+        let name = entry.record.name.clone();
+        if let Some(client) = self.holders.stalled_client(&entry).await {
+            return Err(in_use(&name, &format!("in use by {client}")));
+        }
+        self.await_idle(entry.record).await?;
+        self.propose_deletion(&name, command).await
     }
 
     /// Waits until no host has a session with the disk, and no proxy has it attached.

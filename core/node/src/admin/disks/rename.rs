@@ -2,6 +2,7 @@
 //!
 //! Invariant: a disk is renamed only while no host is known to use it, since hosts reconnect by name.
 
+use futures_util::FutureExt as _;
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{AdminReply, BackupJobRecord, DiskEntry, RecordTable, RootCommand};
 
@@ -20,17 +21,28 @@ impl Disks {
         let entry = self.lookup.entry_for(owner, disk).await?;
         // The root answers a retry as done, and refuses a bucket or a mirrored disk.
         let options = &entry.options;
-        if entry.record.name != name && !options.is_bucket() && options.mirrored().is_none() {
+        let is_due =
+            entry.record.name != name && !options.is_bucket() && options.mirrored().is_none();
+        if is_due {
             self.check_new_name(&entry, &name).await?;
-            self.await_unused(&entry).await?;
         }
-        let command = RootCommand::RenameDisk {
+        let command = &RootCommand::RenameDisk {
             disk,
             owner,
             revision,
             name,
         };
-        let record = self.cluster.disk_command(command).await?;
+        let attempt = |entry| {
+            let renaming = async move {
+                if is_due {
+                    self.await_unused(&entry).await?;
+                }
+                self.cluster.disk_command(command.clone()).await
+            };
+            renaming.boxed()
+        };
+        let renaming = self.holders.between_attachments(entry.clone(), attempt);
+        let record = renaming.boxed().await?;
         if record.name != entry.record.name {
             self.pause_backup_expiry(disk).await;
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_env::{Generation, VirtualDiskId};
+use hedgerow_env::{BoxFuture, Generation, VirtualDiskId};
 use hedgerow_protocol::{
     DiskEntry, DiskRecord, Liveness, NodeReply, NodeRequest, NodeState, RefusalKind, Roles,
     Topology,
@@ -16,6 +16,8 @@ use crate::control::AdminError;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pause between looks at whether it has.
 const RELEASE_PAUSE: Duration = Duration::from_millis(100);
+/// Attempts at a change that needs a detached disk. One snapshot attaches the disk once or twice.
+const ATTEMPTS_MAX: usize = 4;
 
 /// The open sessions of the cluster.
 #[derive(Default)]
@@ -122,6 +124,30 @@ impl Holders {
             self.env.sleep(RELEASE_PAUSE).await;
         }
         Ok(())
+    }
+
+    /// Runs `attempt`, which waits for the disk's release and then changes it. The cluster's own
+    /// work, such as a scheduled snapshot, may attach the disk in between. Then it runs again.
+    pub(in crate::admin) async fn between_attachments<'a, T>(
+        &self,
+        mut entry: DiskEntry,
+        attempt: impl Fn(DiskEntry) -> BoxFuture<'a, Result<T, AdminError>>,
+    ) -> Result<T, AdminError> {
+        for _ in 1..ATTEMPTS_MAX {
+            let (disk, generation) = (entry.record.disk, entry.record.generation);
+            let refusal = match attempt(entry).await {
+                Err(refusal @ AdminError::Refused(RefusalKind::IN_USE, _)) => refusal,
+                ended => return ended,
+            };
+            let Some(now) = self.lookup.entries_by_id(disk).await?.entries.pop() else {
+                return Err(refusal);
+            };
+            if now.record.generation == generation || !self.clients_of(disk).await.is_empty() {
+                return Err(refusal);
+            }
+            entry = now;
+        }
+        attempt(entry).await
     }
 
     /// The revert bars the clients that the root knows of, so this waits for the reports of those

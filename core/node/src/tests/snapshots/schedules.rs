@@ -6,7 +6,7 @@ use hedgerow_admin::{AdminClient, AdminError, DiskDetails, ErrorCode};
 use hedgerow_protocol::ROOT_GROUP;
 use serde_json::{Value, json};
 
-use super::{code, create, form, names};
+use super::{code, create, form, names, try_snapshot};
 use crate::tests::cluster::{Cluster, Machine};
 
 async fn schedule(client: &AdminClient, json: Value) -> Result<DiskDetails, AdminError> {
@@ -81,4 +81,32 @@ async fn a_schedule_goes_on_after_every_clock_has_stepped_back() {
     taken.sort();
     let times = ["0120", "0140", "0200", "3120"];
     assert_eq!(taken, times.map(|time| format!("auto-19700101T00{time}Z")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_attaches_a_disk_meanwhile_refuses_no_rename_or_deletion() {
+    let (_cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let (admin, other) = (n1.admin(), n2.admin());
+    for polls in 0..12 {
+        let later = async || {
+            for _ in 0..polls {
+                tokio::task::yield_now().await;
+            }
+        };
+        let (name, new_name) = (format!("a{polls}"), format!("b{polls}"));
+        create(&admin, &name).await;
+        let seen = admin.show_disk(&name).await.unwrap();
+        let renaming = async {
+            later().await;
+            admin.rename_disk(&seen, &new_name).await
+        };
+        let (renamed, _) = tokio::join!(renaming, try_snapshot(&other, &name, "s"));
+        let disk = renamed.unwrap().disk;
+        let deleting = async {
+            later().await;
+            admin.delete_disk(&disk).await
+        };
+        let (deleted, _) = tokio::join!(deleting, try_snapshot(&other, &new_name, "t"));
+        deleted.unwrap();
+    }
 }
