@@ -46,7 +46,7 @@ pub(crate) struct Conditions {
     /// A check of the key service has ended.
     keys_checked: Notify,
     lag: Mutex<LagWatch>,
-    /// Those of buckets whose key is lost. Only the root's leader looks for them.
+    /// Those of buckets whose key is lost.
     buckets: Mutex<Vec<Condition>>,
     /// The watched nodes that do not answer this one.
     silent_peers: Mutex<Vec<NodeId>>,

@@ -391,7 +391,7 @@ async fn a_rotation_frees_the_old_master_key_and_secrets_of_a_lost_one_can_be_re
 
 #[tokio::test(start_paused = true)]
 async fn a_bucket_whose_master_key_is_lost_is_named_until_that_returns() {
-    let (cluster, _stores, front, service) = stage().await;
+    let (cluster, stores, front, service) = stage().await;
     for name in ["photos", "plain"] {
         let spec = form(json!({ "name": name }));
         front.admin().create_bucket(spec, None).await.unwrap();
@@ -415,6 +415,17 @@ async fn a_bucket_whose_master_key_is_lost_is_named_until_that_returns() {
         matches!(&stranded[..], [one] if one.contains("bucket photos")),
         "{stranded:?}"
     );
+
+    // One of them leads the root.
+    let mut restarted = Vec::new();
+    for (number, store) in (1..).zip(stores) {
+        restarted.push(cluster.restart(number, store).await);
+        for _ in 0..15 {
+            let alerts = admin.status().await.unwrap().alerts;
+            assert!(alerts.iter().any(|it| it.subject == "photos"), "{alerts:?}");
+            cluster.env.sleep(Duration::from_secs(1)).await;
+        }
+    }
 
     service.with(|it| it.lost = None);
     rotate(&admin).await.unwrap();

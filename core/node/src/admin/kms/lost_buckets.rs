@@ -31,7 +31,8 @@ struct BucketKeyCache {
 }
 
 impl Kms {
-    /// Reports such buckets to `conditions`, while this node leads the root.
+    /// Reports such buckets to `conditions`. The root's leader looks for them, and so does every
+    /// node that holds the later secrets key: the alert must outlast a change of the leader.
     pub(crate) fn watch_bucket_keys(
         self: Arc<Self>,
         root: RootReplica,
@@ -41,7 +42,7 @@ impl Kms {
             let mut known = BucketKeyCache::default();
             loop {
                 let leads = root().is_some_and(|replica| replica.leadership().is_leader);
-                let found = match leads {
+                let found = match leads || self.secrets.secret_keys().holds_replacement() {
                     true => self.buckets_without_key(&mut known).await,
                     false => Ok(Vec::new()),
                 };

@@ -97,6 +97,13 @@ impl SecretKeys {
         self.state().held.get(&number).cloned()
     }
 
+    /// Whether this node holds a key other than the first, which is drawn only after a master key
+    /// was lost. It calls nobody.
+    #[must_use]
+    pub fn holds_replacement(&self) -> bool {
+        self.state().held.keys().any(|number| *number > 1)
+    }
+
     /// Why this node cannot unwrap secrets; `None` if it can, or if none is wrapped. It is the
     /// result of the last attempt of [`SecretKeys::follow`], and calls nobody.
     #[must_use]
