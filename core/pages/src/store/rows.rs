@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use hedgerow_disk::sorted::Direction;
 
@@ -19,12 +20,17 @@ use crate::state::{Pair, StateError, Update, View};
 /// What a row takes beside its bytes: its key and its place in a tree's node, which is two thirds full.
 const ROW_OVERHEAD_BYTES: usize = 144;
 
+/// A scan that passes so many deleted rows is hindered by them. An overwrite of 1 MiB leaves at most 2,047.
+const HINDERING_ROWS: usize = 2048;
+
 /// The rows above one table.
 #[derive(Default)]
 pub(crate) struct Rows {
     rows: BTreeMap<RowKey, Row>,
     /// How many rows were deleted since the last commit began. Every scan of their range passes them.
     deleted: usize,
+    /// They have hindered a scan.
+    hinders: AtomicBool,
     /// How often a row was set or deleted.
     written: u64,
     /// Every row of the state is here.
@@ -77,7 +83,7 @@ impl Rows {
 
     /// Copies what changed, for a commit. The rows stay until [`Self::end_commit`].
     pub(super) fn begin_commit(&mut self) -> Changes {
-        self.deleted = 0;
+        (self.deleted, self.hinders) = (0, false.into());
         let mut changes = Changes::default();
         for (key, row) in &mut self.rows {
             if row.status == Status::Changed {
@@ -126,6 +132,11 @@ impl Rows {
         self.deleted
     }
 
+    /// Whether a scan has passed many of them.
+    pub(super) fn hinders_scans(&self) -> bool {
+        self.hinders.load(Ordering::Relaxed)
+    }
+
     /// How often a row was set or deleted so far.
     pub(super) fn written(&self) -> u64 {
         self.written
@@ -167,7 +178,14 @@ impl Rows {
         to: &[u8],
     ) -> impl DoubleEndedIterator<Item = (&RowKey, &Option<Vec<u8>>)> {
         let rows = self.rows.range(RowKey::new(from)..RowKey::new(to));
-        rows.map(|(key, row)| (key, &row.value))
+        let mut passed = 0;
+        rows.map(move |(key, row)| {
+            passed += usize::from(row.value.is_none() && row.status == Status::Changed);
+            if passed == HINDERING_ROWS {
+                self.hinders.store(true, Ordering::Relaxed);
+            }
+            (key, &row.value)
+        })
     }
 }
 

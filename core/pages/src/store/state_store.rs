@@ -40,6 +40,10 @@ const UNSYNCED_BYTES_MAX: usize = 8 << 20;
 /// Deleted rows that stay in memory: scans pass them one by one, until a commit takes them out of the table.
 const DELETED_ROWS_MAX: usize = 4096;
 
+/// The same while they hinder no scan. Large writes over small pieces delete 256 map rows for each MiB,
+/// and each commit then rewrites the row of every blob of their container, and whole tables of the map.
+const UNSCANNED_ROWS_MAX: usize = 4 * DELETED_ROWS_MAX;
+
 /// About 0.2 ms of work. Short entries can write far more rows, and those come in series.
 const INLINE_ROWS_MAX: u64 = 200;
 
@@ -79,6 +83,8 @@ struct Progress {
     durable: Option<LogId>,
     unsynced_bytes: usize,
     deleted_rows: usize,
+    /// As [`Rows::hinders_scans`], when the last entry was applied.
+    hinders_scans: bool,
     /// Rows of the table, as of the last commit.
     table_rows: u64,
 }
@@ -139,6 +145,7 @@ impl StateStore {
             applied,
             unsynced_bytes: 0,
             deleted_rows: 0,
+            hinders_scans: false,
             table_rows: now.table.estimated_length(),
         };
         Ok(Self {
@@ -385,6 +392,7 @@ impl StateStore {
         }
         progress.unsynced_bytes += bytes;
         progress.deleted_rows = now.rows.deleted();
+        progress.hinders_scans = now.rows.hinders_scans();
         Ok(outcomes)
     }
 
@@ -394,7 +402,11 @@ impl StateStore {
         if progress.unsynced_bytes > Knob::UnsyncedBytes.of(UNSYNCED_BYTES_MAX) * factor {
             return Some(Durability::Immediate);
         }
-        (progress.deleted_rows > Knob::DeletedRows.of(DELETED_ROWS_MAX) * factor)
+        let rows_max = match progress.hinders_scans {
+            true => DELETED_ROWS_MAX,
+            false => UNSCANNED_ROWS_MAX,
+        };
+        (progress.deleted_rows > Knob::DeletedRows.of(rows_max) * factor)
             .then_some(Durability::None)
     }
 

@@ -372,6 +372,22 @@ fn deleted_rows_do_not_pile_up_before_those_that_stand() {
     }
 }
 
+#[test]
+fn more_deleted_rows_gather_where_no_scan_passes_them() {
+    let world = World::new(1);
+    let env = world.env();
+    world.run(async move {
+        let store = open_with(&env, 0).await.unwrap();
+        let mut most = 0;
+        for range in 1..=40 {
+            let entry = batch_entry(u64::from(range), vec![b'-', range]);
+            store.apply(&[entry], &Thousand).unwrap();
+            most = most.max(store.deleted_rows());
+        }
+        assert_eq!(most, 16_000);
+    });
+}
+
 fn chunk(range: std::ops::Range<u64>) -> Vec<Pair> {
     let pair = |number| (format!("k{number:03}").into_bytes(), b"new".to_vec());
     range.map(pair).collect()
