@@ -224,6 +224,12 @@ impl<'a> Take<'a> {
         Err(self.damaged("has too long a number"))
     }
 
+    /// The next `length` bytes, as they stand.
+    pub(crate) fn bytes(&mut self, length: usize) -> Result<&'a [u8], StateError> {
+        let field = self.bytes.split_off(..length);
+        field.ok_or_else(|| self.damaged("ends too early"))
+    }
+
     pub(crate) fn container(&mut self) -> Result<ContainerId, StateError> {
         Ok(ContainerId {
             family: FamilyId(self.u64()?),

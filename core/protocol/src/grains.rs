@@ -83,6 +83,12 @@ impl GrainMask {
 pub struct GrainSet(Vec<GrainMask>);
 
 impl GrainSet {
+    /// An empty one, with memory for so many units.
+    #[must_use]
+    pub fn with_capacity(units: usize) -> Self {
+        Self(Vec::with_capacity(units))
+    }
+
     /// Those of `unit`.
     #[must_use]
     #[inline]
@@ -91,6 +97,7 @@ impl GrainSet {
     }
 
     /// Adds `grains` of `unit`.
+    #[inline]
     pub fn add(&mut self, unit: u16, grains: GrainMask) {
         if grains != GrainMask::NONE {
             let at = usize::from(unit);

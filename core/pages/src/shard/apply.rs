@@ -15,7 +15,7 @@ use super::change_log::Changes;
 use super::counters::{self, Deltas};
 use super::dedup::references::Owner;
 use super::history::retention;
-use super::keys::{self, Position};
+use super::keys::{self, NameKey, Position};
 use super::map::{Entry, LayerAt};
 use super::marks::Marks;
 use super::moving::Own;
@@ -23,7 +23,7 @@ use super::rows::{BlobRow, ContainerRow, FeedRow, FloorRow, Listed};
 use super::split::ShardRow;
 use super::tables;
 use crate::fields::after_prefix;
-use crate::state::{Pair, StateError, Update, View};
+use crate::state::{StateError, Update, View};
 
 /// Blobs that one step of a sweep looks at: a step costs about as much as a large commit.
 pub(super) const SWEEP_STEP_BLOBS: usize = 512;
@@ -75,7 +75,7 @@ pub(super) struct Apply<'a> {
     floors: BTreeMap<VirtualDiskId, Option<FloorRow>>,
     retentions: BTreeMap<VirtualDiskId, Retention>,
     /// The row that [`Self::read_to_change`] has read last, until it is written.
-    last_read: Option<Pair>,
+    last_read: Option<(NameKey, Vec<u8>)>,
     /// The large blobs that this entry has freed. They are no part of the state.
     pub(super) freed: Vec<BlobName>,
 }
@@ -163,7 +163,7 @@ impl<'a> Apply<'a> {
     }
 
     /// Reads a row that is about to be replaced, so that the counters need not read it again.
-    pub(super) fn read_to_change(&mut self, key: Vec<u8>) -> Result<Option<&[u8]>, StateError> {
+    pub(super) fn read_to_change(&mut self, key: NameKey) -> Result<Option<&[u8]>, StateError> {
         self.last_read = self.state.get(&key)?.map(|value| (key, value));
         Ok(self.last_read.as_ref().map(|(_, value)| &value[..]))
     }
@@ -171,7 +171,7 @@ impl<'a> Apply<'a> {
     fn replace(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StateError> {
         if counters::is_counted_table(key) {
             self.if_counted(key, |apply, cursor| {
-                let old = match apply.last_read.take_if(|it| it.0 == key) {
+                let old = match apply.last_read.take_if(|it| *it.0 == *key) {
                     Some((_, old)) => Some(old),
                     None => apply.state.get(key)?,
                 };
@@ -225,7 +225,7 @@ impl<'a> Apply<'a> {
 
     /// Sets or removes a row and no counter: those of a split move as rows of their own.
     pub(super) fn write(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), StateError> {
-        self.last_read.take_if(|it| it.0 == key);
+        self.last_read.take_if(|it| *it.0 == *key);
         if keys::is_feature(key) {
             self.level = None;
         }

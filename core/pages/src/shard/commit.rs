@@ -12,7 +12,7 @@ use hedgerow_protocol::{
 
 use super::apply::{Apply, Stop};
 use super::attempt::{Attempt, check_sequence, malformed};
-use super::counting::by_owner;
+use super::counting::for_each_owner;
 use super::fence::{check_admitted, check_not_deleted};
 use super::grains::Span;
 use super::keys;
@@ -213,18 +213,15 @@ fn add_references(
         };
         done.overwrite(apply, commit.container.home(), at, &entry)?;
     }
-    for (owner, spans) in by_owner(&done.taken) {
-        apply.share_blocks(owner, &spans)?;
-    }
+    for_each_owner(&done.taken, |owner, spans| apply.share_blocks(owner, spans))?;
     release(apply, commit.container.home(), &done.released)
 }
 
 fn release(apply: &mut Apply<'_>, container: ContainerId, released: &[Entry]) -> Result<(), Stop> {
-    for (owner, spans) in by_owner(released) {
-        apply.release_blocks(owner, &spans, true)?;
-        apply.note_release(container, owner)?;
-    }
-    Ok(())
+    Ok(for_each_owner(released, |owner, spans| {
+        apply.release_blocks(owner, spans, true)?;
+        apply.note_release(container, owner)
+    })?)
 }
 
 fn settle_holes(apply: &mut Apply<'_>, commit: &Commit, fence: &Fence) -> Result<(), Stop> {

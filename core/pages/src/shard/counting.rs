@@ -3,10 +3,9 @@
 //! Invariants: a blob that nothing refers to is free; one with newly dead grains waits in the same
 //! table, until COLLECT tells its members; a row's stored bytes are those that its holders have to keep.
 
-use std::collections::BTreeMap;
-
 use hedgerow_env::BlobName;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_protocol::LEVEL_SAFE_DEFAULTS;
 
 use super::apply::Apply;
 use super::dedup::index;
@@ -67,13 +66,22 @@ impl Tally {
     }
 }
 
-/// The blocks that `entries` refer to, by the row that counts them.
-pub(super) fn by_owner(entries: &[Entry]) -> BTreeMap<Owner, Vec<Span>> {
-    let mut owners = BTreeMap::<Owner, Vec<Span>>::new();
-    for (owner, span) in entries.iter().filter_map(Entry::owned_span) {
-        owners.entry(owner).or_default().push(span);
+/// Visits the rows that count the blocks of `entries` in their order, each once with all its spans.
+pub(super) fn for_each_owner(
+    entries: &[Entry],
+    mut visit: impl FnMut(Owner, &[Span]) -> Result<(), StateError>,
+) -> Result<(), StateError> {
+    let mut owned = Vec::with_capacity(entries.len());
+    owned.extend(entries.iter().filter_map(Entry::owned_span));
+    let mut order = Vec::from_iter(&owned);
+    order.sort_by(|one, other| one.0.cmp(&other.0));
+    let spans = Vec::from_iter(order.iter().map(|(_, span)| *span));
+    let mut rest = &spans[..];
+    for same in order.chunk_by(|one, next| one.0 == next.0) {
+        let own = rest.split_off(..same.len()).expect("each has a span");
+        visit(same[0].0, own)?;
     }
-    owners
+    Ok(())
 }
 
 pub(super) fn blocks_of(spans: &[Span]) -> u32 {
@@ -135,8 +143,7 @@ impl Apply<'_> {
         blob.live_blocks = (blob.live_blocks.checked_sub(blocks_of(spans)))
             .unwrap_or_else(|| panic!("{name} has as many live blocks as the map refers to"));
         if let Some(grains) = &mut blob.grains {
-            let released = spans.iter().try_for_each(|span| grains.release(*span));
-            released.ok_or_else(|| miscounted(name))?;
+            grains.release(spans).ok_or_else(|| miscounted(name))?;
         }
         self.keep_or_free(name, blob, before, collect)
     }
@@ -177,6 +184,9 @@ impl Apply<'_> {
             let kept_before = grains.kept_blocks();
             if grains.drop_dead() && collect && !active(Mutant::TrimNotTold) {
                 self.put(&keys::free(name), &[])?;
+            }
+            if self.level()? >= LEVEL_SAFE_DEFAULTS {
+                grains.pack();
             }
             let (after, row) = (Tally::of(&blob), self.container_mut(name.container)?);
             let row = row.ok_or_else(|| homeless(name))?;

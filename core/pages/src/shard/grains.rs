@@ -5,6 +5,7 @@
 //! Does not: know how units are stored. A blob with fewer stored than plain bytes is taken to lose
 //! only whole units, unless its commit has the flag `STORED_IN_GRAINS`.
 
+mod bitmap;
 mod runs;
 
 use std::ops::Range;
@@ -13,6 +14,7 @@ use hedgerow_env::BLOCK_UNIT_BYTES;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{GRAIN_BLOCKS, GrainMask, GrainSet, UNIT_GRAINS_MAX};
 
+use self::bitmap::Bitmap;
 use self::runs::{Run, Runs};
 use crate::fields::{Put, Take};
 use crate::state::StateError;
@@ -20,6 +22,7 @@ use crate::state::StateError;
 const IS_COMPRESSED: u8 = 1;
 const IS_TRIMMED: u8 = 2;
 const IS_CODED: u8 = 4;
+const IS_BITMAP: u8 = 8;
 
 /// Blocks of one unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,10 +89,30 @@ impl Grain {
     }
 }
 
+/// How a row lists its grains.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum List {
+    Runs(Runs),
+    /// From feature level 25 on. It turns back into runs when it cannot take a change.
+    Bitmap(Bitmap),
+}
+
+impl List {
+    fn runs_mut(&mut self) -> &mut Runs {
+        if let Self::Bitmap(bitmap) = self {
+            *self = Self::Runs(bitmap.to_runs());
+        }
+        match self {
+            Self::Runs(runs) => runs,
+            Self::Bitmap(_) => unreachable!("it was replaced"),
+        }
+    }
+}
+
 /// The grains of a blob that was committed at feature level 12 or later.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct GrainCounts {
-    runs: Runs,
+    list: List,
     /// Its units are compressed as a whole.
     pub(super) is_compressed: bool,
     /// Some grain is dead.
@@ -121,24 +144,20 @@ impl GrainCounts {
                 blocks,
                 count: 0,
             });
-        let mut counts = Self {
-            runs: runs.collect(),
-            is_compressed: false,
-            is_trimmed: false,
-            is_coded: false,
-            has_died: false,
-        };
-        let plain_bytes = u64::from(counts.kept_blocks()) * BLOCK_UNIT_BYTES;
-        counts.is_compressed = u64::from(stored_bytes) < plain_bytes;
+        let mut runs: Runs = runs.collect();
         for (numbers, blocks) in taken.iter().copied().flat_map(Span::stretches) {
-            let counted = counts
-                .runs
-                .change(numbers, |count| Some(count + u64::from(blocks)));
+            let counted = runs.change(numbers, |count| Some(count + u64::from(blocks)));
             counted.expect("what is taken was written");
         }
-        let has_died = counts.runs.iter().any(|run| run.count == 0);
-        counts.has_died = has_died;
-        counts
+        let plain_bytes = u64::from(runs.kept_blocks()) * BLOCK_UNIT_BYTES;
+        let has_died = runs.iter().any(|run| run.count == 0);
+        Self {
+            list: List::Runs(runs),
+            is_compressed: u64::from(stored_bytes) < plain_bytes,
+            is_trimmed: false,
+            is_coded: false,
+            has_died,
+        }
     }
 
     /// The same of an erasure-coded blob.
@@ -159,16 +178,25 @@ impl GrainCounts {
     /// More blocks refer to `span`. `None` if a grain of it is dead.
     pub(super) fn share(&mut self, span: Span) -> Option<()> {
         span.stretches().try_for_each(|(numbers, blocks)| {
-            (self.runs).change(numbers, |count| {
+            self.list.runs_mut().change(numbers, |count| {
                 (count > 0).then(|| count + u64::from(blocks))
             })
         })
     }
 
-    /// Fewer blocks refer to `span`. `None` if they were not counted.
-    pub(super) fn release(&mut self, span: Span) -> Option<()> {
-        span.stretches().try_for_each(|(numbers, blocks)| {
-            self.runs.change(numbers, |count| {
+    /// Fewer blocks refer to `spans`. `None` if they were not counted.
+    pub(super) fn release(&mut self, spans: &[Span]) -> Option<()> {
+        let whole = || spans.iter().copied().map(Bitmap::whole_grains);
+        if let List::Bitmap(bitmap) = &mut self.list
+            && whole().all(|numbers| numbers.is_some())
+        {
+            self.has_died |= !spans.is_empty();
+            let mut numbers = whole().flatten().flatten();
+            return numbers.try_for_each(|number| bitmap.release(number));
+        }
+        let mut stretches = spans.iter().copied().flat_map(Span::stretches);
+        stretches.try_for_each(|(numbers, blocks)| {
+            self.list.runs_mut().change(numbers, |count| {
                 let count = count.checked_sub(blocks.into())?;
                 let dies = count == 0 || active(Mutant::GrainDiesEarly);
                 self.has_died |= dies;
@@ -187,7 +215,7 @@ impl GrainCounts {
                 pinned.add(grain.unit(), grain.mask());
             }
         }
-        self.runs = grains.into_iter().map(Run::of).collect();
+        self.list = List::Runs(grains.into_iter().map(Run::of).collect());
         pinned
     }
 
@@ -198,7 +226,7 @@ impl GrainCounts {
             grain.count = grain.count.checked_sub(grain.blocks.into())?;
             self.has_died |= grain.count == 0;
         }
-        self.runs = grains.into_iter().map(Run::of).collect();
+        self.list = List::Runs(grains.into_iter().map(Run::of).collect());
         Some(())
     }
 
@@ -213,59 +241,79 @@ impl GrainCounts {
             let kept = self
                 .all()
                 .filter(|it| live.of_unit(it.unit()) != GrainMask::NONE);
-            self.runs = kept.map(Run::of).collect();
+            self.list = List::Runs(kept.map(Run::of).collect());
         } else {
-            self.runs.drop_unused();
+            match &mut self.list {
+                List::Runs(runs) => runs.drop_unused(),
+                List::Bitmap(bitmap) => bitmap.drop_unused(),
+            }
         }
         self.is_trimmed = true;
         true
     }
 
-    pub(super) fn live(&self) -> GrainSet {
-        let mut live = GrainSet::default();
-        // From the end, so that the set grows once.
-        for run in self.runs.iter().rev().filter(|run| run.count > 0) {
-            let Range { mut start, end } = run.numbers;
-            while start < end {
-                let (unit, first) = (start / UNIT_GRAINS_MAX, start % UNIT_GRAINS_MAX);
-                let grains = (end - start).min(UNIT_GRAINS_MAX - first);
-                let mask = GrainMask::of_blocks(first * GRAIN_BLOCKS, grains * GRAIN_BLOCKS);
-                live.add(u16::try_from(unit).expect("it was a unit's number"), mask);
-                start += grains;
-            }
+    /// Lists its grains as a bitmap, where that is shorter. Only from feature level 25 on.
+    pub(super) fn pack(&mut self) {
+        // These two keep dead grains listed.
+        if !(self.is_compressed || self.is_coded)
+            && let List::Runs(runs) = &self.list
+            && let Some(bitmap) = Bitmap::of(runs)
+        {
+            self.list = List::Bitmap(bitmap);
         }
-        live
+    }
+
+    pub(super) fn live(&self) -> GrainSet {
+        match &self.list {
+            List::Runs(runs) => runs.live(),
+            List::Bitmap(bitmap) => bitmap.live(),
+        }
     }
 
     /// Ascending.
     pub(super) fn all(&self) -> impl Iterator<Item = Grain> {
-        self.runs.iter().flat_map(Run::grains)
+        let (runs, bitmap) = match &self.list {
+            List::Runs(runs) => (Some(runs), None),
+            List::Bitmap(bitmap) => (None, Some(bitmap)),
+        };
+        let of_runs = runs.into_iter().flat_map(Runs::iter).flat_map(Run::grains);
+        of_runs.chain(bitmap.into_iter().flat_map(Bitmap::grains))
     }
 
     /// The plain blocks that stores have to keep.
     pub(super) fn kept_blocks(&self) -> u32 {
-        self.runs.iter().map(|run| run.length() * run.blocks).sum()
+        match &self.list {
+            List::Runs(runs) => runs.kept_blocks(),
+            List::Bitmap(bitmap) => bitmap.kept_blocks(),
+        }
     }
 
     /// Those of them that nothing refers to: only a rewrite frees them.
     pub(super) fn wasted_blocks(&self) -> u64 {
-        let wasted =
-            |run: &Run| u64::from(run.blocks).saturating_sub(run.count) * u64::from(run.length());
-        self.runs.iter().map(wasted).sum()
+        match &self.list {
+            List::Runs(runs) => runs.wasted_blocks(),
+            List::Bitmap(bitmap) => bitmap.wasted_blocks(),
+        }
     }
 
-    /// Flags, then the runs.
+    /// Flags, then the list.
     pub(super) fn put(&self, put: Put) -> Put {
         let flags = (u8::from(self.is_compressed) * IS_COMPRESSED)
             | (u8::from(self.is_trimmed) * IS_TRIMMED)
             | (u8::from(self.is_coded) * IS_CODED);
-        self.runs.put(put.u8(flags))
+        match &self.list {
+            List::Runs(runs) => runs.put(put.u8(flags)),
+            List::Bitmap(bitmap) => bitmap.put(put.u8(flags | IS_BITMAP)),
+        }
     }
 
     pub(super) fn take(take: &mut Take<'_>) -> Result<Self, StateError> {
         let flags = take.u8()?;
         Ok(Self {
-            runs: Runs::take(take)?,
+            list: match flags & IS_BITMAP {
+                0 => List::Runs(Runs::take(take)?),
+                _ => List::Bitmap(Bitmap::take(take)?),
+            },
             is_compressed: flags & IS_COMPRESSED != 0,
             is_trimmed: flags & IS_TRIMMED != 0,
             is_coded: flags & IS_CODED != 0,
@@ -286,4 +334,75 @@ pub(super) fn decode_set(value: &[u8]) -> Result<GrainSet, StateError> {
         set.add(take.u16()?, GrainMask(take.u16()?));
     }
     Ok(set)
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::Random;
+
+    use super::*;
+
+    fn stored(counts: &GrainCounts) -> (GrainCounts, usize) {
+        let row = counts.put(Put::value()).done();
+        let read = GrainCounts::take(&mut Take::new(&row, "blob"));
+        (read.unwrap(), row.len())
+    }
+
+    fn span(unit: u16, offset_blocks: u16, blocks: u32) -> Span {
+        Span {
+            unit,
+            offset_blocks,
+            blocks,
+        }
+    }
+
+    #[test]
+    fn a_blob_of_small_writes_has_a_short_row() {
+        let spans = Vec::from_iter((0..256).map(|unit| span(unit, 0, 8)));
+        let mut counts = GrainCounts::new(&spans, &spans, 1 << 20);
+        assert_eq!(stored(&counts).1, 771);
+        counts.pack();
+        assert_eq!(stored(&counts).1, 35);
+    }
+
+    #[test]
+    fn a_bitmap_counts_as_runs_do() {
+        let mut random = Random::from_seed(1);
+        let mut below = |end: u16| u16::try_from(random.below(end.into())).unwrap();
+        let mut packed_steps = 0;
+        for widest in [1, 2, 5, 16].repeat(20) {
+            let lengths = (0..40).map(|unit| (unit, 8 * (1 + below(widest))));
+            let spans = Vec::from_iter(lengths.map(|(unit, it)| span(unit, 0, it.into())));
+            let mut plain = GrainCounts::new(&spans, &spans, u32::MAX);
+            let mut packed = plain.clone();
+            for _ in 0..100 {
+                packed.pack();
+                packed = stored(&packed).0;
+                packed_steps += usize::from(matches!(packed.list, List::Bitmap(_)));
+                let (kind, unit, offset_blocks) = (below(100), below(42), 8 * below(widest));
+                let change = |counts: &GrainCounts| {
+                    let mut counts = counts.clone();
+                    match kind {
+                        0 => counts.share(span(unit, offset_blocks, 8)),
+                        1 => counts.release(&[span(0, 0, 8), span(unit, offset_blocks, 3)]),
+                        2..30 => counts.release(&[span(unit, 0, 16)]),
+                        _ => counts.release(&[span(unit, offset_blocks, 8)]),
+                    }?;
+                    let dying = (counts.kept_blocks(), counts.wasted_blocks());
+                    let has_died = counts.drop_dead();
+                    let all = Vec::from_iter(counts.all());
+                    let seen = (dying, has_died, all, counts.kept_blocks(), counts.live());
+                    Some((counts, seen))
+                };
+                match (change(&plain), change(&packed)) {
+                    (Some(one), Some(other)) => {
+                        assert_eq!(one.1, other.1);
+                        (plain, packed) = (one.0, other.0);
+                    }
+                    (one, other) => assert_eq!(one, other),
+                }
+            }
+        }
+        assert!(packed_steps > 2_000, "{packed_steps}");
+    }
 }

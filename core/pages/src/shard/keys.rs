@@ -41,7 +41,7 @@ use hedgerow_env::{
 };
 
 use super::map::LayerAt;
-use crate::fields::{Put, Take};
+use crate::fields::{Put, Short, Take};
 use crate::state::StateError;
 
 /// Declares each table with its [`Home`], so that a split cannot leave a new table behind.
@@ -170,8 +170,8 @@ pub(super) fn map(
     index: ContainerIndex,
     layer: LayerId,
     first_block: u32,
-) -> crate::fields::Short<25> {
-    let mut key = crate::fields::Short::new(MAP);
+) -> Short<25> {
+    let mut key = Short::new(MAP);
     (key.push(family.0.to_be_bytes()).push(index.0.to_be_bytes()))
         .push(layer.0.to_be_bytes())
         .push(first_block.to_be_bytes());
@@ -201,12 +201,17 @@ pub(super) fn map_first_block(key: &[u8]) -> Result<u32, StateError> {
     Ok(first_block)
 }
 
-fn name_key(kind: u8, name: BlobName) -> Vec<u8> {
-    Put::new(kind)
-        .container(name.container)
-        .u64(name.writer.0)
-        .u64(name.sequence.0)
-        .done()
+/// A blob's name behind a table's kind. An overwrite needs two for each blob that it touches.
+pub(super) type NameKey = Short<37>;
+
+fn name_key(kind: u8, name: BlobName) -> NameKey {
+    let (mut key, container) = (Short::new(kind), name.container);
+    (key.push(container.family.0.to_be_bytes()))
+        .push(container.index.0.to_be_bytes())
+        .push(container.disk.0.to_be_bytes())
+        .push(name.writer.0.to_be_bytes())
+        .push(name.sequence.0.to_be_bytes());
+    key
 }
 
 /// Reads the name out of a blob or free key.
@@ -222,7 +227,7 @@ pub(super) fn name_of_key(key: &[u8]) -> Result<BlobName, StateError> {
     Ok(name)
 }
 
-pub(super) fn blob(name: BlobName) -> Vec<u8> {
+pub(super) fn blob(name: BlobName) -> NameKey {
     name_key(BLOB, name)
 }
 
@@ -243,7 +248,7 @@ pub(super) fn blobs_of(container: ContainerId) -> Vec<u8> {
     Put::new(BLOB).container(container).done()
 }
 
-pub(super) fn free(name: BlobName) -> Vec<u8> {
+pub(super) fn free(name: BlobName) -> NameKey {
     name_key(FREE, name)
 }
 

@@ -18,7 +18,7 @@ use hedgerow_protocol::{
 
 use super::apply::{Apply, Stop};
 use super::attempt::{Attempt, malformed};
-use super::counting::by_owner;
+use super::counting::for_each_owner;
 use super::fence::{check_admitted, check_not_deleted};
 use super::grains::Span;
 use super::map::{Entry, LayerAt, replace_parts};
@@ -147,9 +147,9 @@ impl Moved {
 
     /// Takes their blocks from the old blobs; returns those of the new one that are referred to.
     pub(super) fn release(self, apply: &mut Apply<'_>) -> Result<Vec<Span>, Stop> {
-        for (owner, spans) in by_owner(&self.replaced) {
-            apply.release_blocks(owner, &spans, true)?;
-        }
+        for_each_owner(&self.replaced, |owner, spans| {
+            apply.release_blocks(owner, spans, true)
+        })?;
         Ok(self.taken)
     }
 }

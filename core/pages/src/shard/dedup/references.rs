@@ -136,8 +136,7 @@ pub(in crate::shard) fn release(
 ) -> Result<(), StateError> {
     let mut row = ReferenceRow::read(apply.view(), pin)?.ok_or_else(|| miscounted(pin))?;
     if let Some(grains) = &mut row.grains {
-        let released = spans.iter().try_for_each(|span| grains.release(*span));
-        released.ok_or_else(|| miscounted(pin))?;
+        grains.release(spans).ok_or_else(|| miscounted(pin))?;
         if grains.drop_dead() && grains.all().next().is_some() {
             apply.put(&key_at_write(keys::UNPIN, pin), &encode_set(&grains.live()))?;
         }

@@ -4,14 +4,14 @@
 
 use std::ops::Range;
 
-use hedgerow_protocol::UNIT_GRAINS_MAX;
+use hedgerow_protocol::{GRAIN_BLOCKS, GrainMask, GrainSet, UNIT_GRAINS_MAX};
 
 use super::Grain;
 use crate::fields::{Put, Take};
 use crate::state::StateError;
 
 /// The bytes of a run whose numbers are all small.
-const SHORT_RUN_BYTES: usize = 3;
+pub(super) const SHORT_RUN_BYTES: usize = 3;
 
 /// Grains that follow each other and are alike.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,6 +110,32 @@ impl Runs {
     /// Forgets the grains that nothing refers to.
     pub(super) fn drop_unused(&mut self) {
         self.0.retain(|run| run.count > 0);
+    }
+
+    pub(super) fn live(&self) -> GrainSet {
+        let mut live = GrainSet::default();
+        // From the end, so that the set grows once.
+        for run in self.iter().rev().filter(|run| run.count > 0) {
+            let Range { mut start, end } = run.numbers;
+            while start < end {
+                let (unit, first) = (start / UNIT_GRAINS_MAX, start % UNIT_GRAINS_MAX);
+                let grains = (end - start).min(UNIT_GRAINS_MAX - first);
+                let mask = GrainMask::of_blocks(first * GRAIN_BLOCKS, grains * GRAIN_BLOCKS);
+                live.add(u16::try_from(unit).expect("it was a unit's number"), mask);
+                start += grains;
+            }
+        }
+        live
+    }
+
+    pub(super) fn kept_blocks(&self) -> u32 {
+        self.iter().map(|run| run.length() * run.blocks).sum()
+    }
+
+    pub(super) fn wasted_blocks(&self) -> u64 {
+        let wasted =
+            |run: &Run| u64::from(run.blocks).saturating_sub(run.count) * u64::from(run.length());
+        self.iter().map(wasted).sum()
     }
 
     pub(super) fn put(&self, put: Put) -> Put {

@@ -15,7 +15,7 @@ use super::{Copies, DiskRules, Found, edit, history};
 use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::Attempt;
 use crate::shard::blobs::state_without_blob;
-use crate::shard::counting::by_owner;
+use crate::shard::counting::for_each_owner;
 use crate::shard::grains::Span;
 use crate::shard::history::retention;
 use crate::shard::history::row::HistoryRow;
@@ -104,10 +104,9 @@ pub(crate) fn replay(
 
 /// Releases the blocks of `entries`, which have left the map and the history.
 pub(super) fn release(apply: &mut Apply<'_>, entries: &[Entry]) -> Result<(), StateError> {
-    for (owner, spans) in by_owner(entries) {
-        apply.release_blocks(owner, &spans, true)?;
-    }
-    Ok(())
+    for_each_owner(entries, |owner, spans| {
+        apply.release_blocks(owner, spans, true)
+    })
 }
 
 /// Where the bytes of a blob belong.

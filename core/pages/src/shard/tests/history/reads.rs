@@ -285,7 +285,7 @@ fn the_audit_reports_leaks_missing_blobs_and_overlaps() {
         assert!(violations.concat().contains(words), "{violations:?}");
     };
     reports(&|state| drop(state.0.remove(key)), "live blocks");
-    let blob = keys::blob(blob(1, 1));
+    let blob = keys::blob(blob(1, 1)).to_vec();
     reports(&|state| drop(state.0.remove(&blob)), "no blob row");
     let (at, mut longer) = HistoryRow::decode(key, value).unwrap();
     longer.overwriter = WriterId(4);
