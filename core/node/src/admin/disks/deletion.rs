@@ -166,7 +166,17 @@ impl Disks {
             if deletion.force {
                 return self.propose_deletion(&deletion.name, plain).await;
             }
-            let attempt = |entry| self.delete_when_idle(entry, plain.clone()).boxed();
+            let (plain, checked) = (&plain, entry.record.generation);
+            let attempt = |entry: DiskEntry| {
+                let deleting = async move {
+                    if entry.record.generation != checked {
+                        check_as_seen(&entry, deletion)?;
+                        self.check_snapshots_unheld(&entry, tenant, false).await?;
+                    }
+                    self.delete_when_idle(entry, plain.clone()).await
+                };
+                deleting.boxed()
+            };
             let deleting = self.holders.between_attachments(entry, attempt);
             return deleting.boxed().await;
         }

@@ -16,8 +16,6 @@ use crate::control::AdminError;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pause between looks at whether it has.
 const RELEASE_PAUSE: Duration = Duration::from_millis(100);
-/// Attempts at a change that needs a detached disk. One snapshot attaches the disk once or twice.
-const ATTEMPTS_MAX: usize = 4;
 
 /// The open sessions of the cluster.
 #[derive(Default)]
@@ -133,7 +131,8 @@ impl Holders {
         mut entry: DiskEntry,
         attempt: impl Fn(DiskEntry) -> BoxFuture<'a, Result<T, AdminError>>,
     ) -> Result<T, AdminError> {
-        for _ in 1..ATTEMPTS_MAX {
+        let give_up = self.env.now() + RELEASE_TIMEOUT;
+        while self.env.now() < give_up {
             let (disk, generation) = (entry.record.disk, entry.record.generation);
             let refusal = match attempt(entry).await {
                 Err(refusal @ AdminError::Refused(RefusalKind::IN_USE, _)) => refusal,
