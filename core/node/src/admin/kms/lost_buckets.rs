@@ -42,7 +42,10 @@ impl Kms {
             let mut known = BucketKeyCache::default();
             loop {
                 let leads = root().is_some_and(|replica| replica.leadership().is_leader);
-                let found = match leads || self.secrets.secret_keys().holds_replacement() {
+                // A node without a key service cannot attach an encrypted bucket.
+                let helps = self.env.key_service().is_ok()
+                    && self.secrets.secret_keys().holds_replacement();
+                let found = match leads || helps {
                     true => self.buckets_without_key(&mut known).await,
                     false => Ok(Vec::new()),
                 };
