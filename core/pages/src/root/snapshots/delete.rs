@@ -169,6 +169,15 @@ pub(super) fn expire(
     Ok(snapshots_outcome(deleted))
 }
 
+/// Follows a disk's move into the trash, or out of it.
+pub(in crate::root) fn review_newest_scheduled(
+    state: &mut dyn Update,
+    disk: VirtualDiskId,
+) -> Result<(), StateError> {
+    let newest = rows::newest(state, keys::SCHEDULED, disk)?;
+    rows::review_expiry(state, newest)
+}
+
 /// Lets the snapshots whose time came while their disk was in the trash expire `later_ms` after it.
 pub(in crate::root) fn resume_expiry(
     state: &mut dyn Update,

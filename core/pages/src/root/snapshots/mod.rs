@@ -31,7 +31,7 @@ use hedgerow_protocol::{
     SnapshotRecord,
 };
 
-pub(super) use self::delete::resume_expiry;
+pub(super) use self::delete::{resume_expiry, review_newest_scheduled};
 pub(super) use self::keys::{PENDING_PRUNE, PENDING_REVERT};
 pub use self::query::flattens;
 pub(super) use self::query::{add_ancestries, answer, flag_retained, retained};

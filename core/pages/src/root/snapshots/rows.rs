@@ -2,7 +2,7 @@
 
 use hedgerow_env::{Generation, VirtualDiskId, WallTime, WriterId};
 use hedgerow_protocol::{
-    DiskAncestry, DiskRecord, Retention, SnapshotId, SnapshotRecord, WriterGap, encode,
+    DiskAncestry, DiskRecord, DiskState, Retention, SnapshotId, SnapshotRecord, WriterGap, encode,
 };
 
 use super::keys;
@@ -224,11 +224,18 @@ pub(super) fn write_snapshot(
     if let Some(time) = record.expires {
         let is_kept = record.is_deleted
             || !record.holds.is_empty()
-            || newest(state, keys::SCHEDULED, id.disk)? == Some(id)
+            || is_newest_scheduled(state, id)?
             || is_revert_source(state, id)?;
         set(state, &keys::expiry(time, id), !is_kept)?;
     }
     state.put(&keys::of_snapshot(keys::SNAPSHOT, id), &encode(record))
+}
+
+/// Such a snapshot stays until the schedule takes the next. Not so in the trash, where nothing
+/// expires: its time must be seen to pass there, so that an undelete extends it like the others'.
+fn is_newest_scheduled(view: &dyn View, id: SnapshotId) -> Result<bool, StateError> {
+    Ok(newest(view, keys::SCHEDULED, id.disk)? == Some(id)
+        && tables::disk(view, id.disk)?.is_none_or(|disk| disk.state != DiskState::Trashed))
 }
 
 /// Decides again whether a snapshot may expire, after a change outside its record.

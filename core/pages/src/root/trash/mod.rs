@@ -161,6 +161,7 @@ pub(super) fn put(
     record.state = DiskState::Trashed;
     record.generation.0 += 1;
     tables::write_disk(state, &record)?;
+    snapshots::review_newest_scheduled(state, record.disk)?;
     if is_attached {
         // As at the end of a lease. The next writer takes over what the write log has.
         leases::floor_pending(state, &record)?;
@@ -240,6 +241,7 @@ fn undelete(
     snapshots::quota::hand_over(state, &record, snapshot_bytes)?;
     // Each keeps at least the time that it had left at the deletion.
     snapshots::resume_expiry(state, id.disk, stay_ms_max)?;
+    snapshots::review_newest_scheduled(state, id.disk)?;
     // A shard that read the disks and then the trash may have found it in neither.
     status::touch_policies(state, index)?;
     Ok(RootOutcome::Disk(record))

@@ -21,7 +21,7 @@ fn set(disk: &DiskRecord, revision: u64, schedule: Option<Schedule>) -> RootComm
 
 impl Root {
     /// Takes the snapshot of [`SECOND`] at `now`.
-    fn scheduled(&mut self, disk: &DiskRecord, now: u64) -> SnapshotId {
+    pub(super) fn scheduled(&mut self, disk: &DiskRecord, now: u64) -> SnapshotId {
         let new = NewSnapshots {
             created: WallTime(now),
             expires: Some(WallTime(now + SECOND.keep_ms)),
@@ -43,7 +43,7 @@ impl Root {
         (disks.iter().map(|(one, _)| one.disk).collect(), has_expired)
     }
 
-    fn expire(&mut self, now: u64) -> Vec<SnapshotId> {
+    pub(super) fn expire(&mut self, now: u64) -> Vec<SnapshotId> {
         let now = WallTime(now);
         let deleted = self.records(command(SnapshotCommand::Expire { now }));
         deleted.iter().map(|one| one.id).collect()

@@ -271,6 +271,22 @@ fn schedules_and_expiry_rest_and_a_revert_goes_on() {
 }
 
 #[test]
+fn the_newest_scheduled_snapshot_gets_its_time_in_the_trash_back() {
+    let (mut root, a) = with_trash();
+    let first = root.scheduled(&a, 1000);
+    let id = root.trashed(&a);
+    root.disk(undelete(id, "a"));
+    assert_eq!(root.expire(5000), [], "it is the newest again");
+
+    let id = root.trashed(&root.named("a"));
+    assert_eq!(root.expire(5000), []);
+    root.disk(undelete(id, "a"));
+    root.scheduled(&a, 6000);
+    assert_eq!(root.expire(DAY_MS + 2999), []);
+    assert_eq!(root.expire(DAY_MS + 3000), [first]);
+}
+
+#[test]
 fn a_purged_parent_is_kept_for_its_clone() {
     let (mut root, a) = with_trash();
     let monday = root.snapshot(&a, "monday");
