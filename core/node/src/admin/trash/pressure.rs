@@ -2,10 +2,11 @@
 //! room for them.
 //!
 //! Invariants: only an entry that frees space in that pool is purged, and no more than bring the pool
-//! back to the limit; nothing is purged for a pool while space is still being reclaimed there.
+//! back to the limit; nothing is purged for a pool while space is still being reclaimed there, or
+//! for a peak that passes.
 //! Does not: know what deduplication shares. Such data counts for the disk that wrote it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use hedgerow_admin::USED_PERCENT_WARNING;
@@ -21,6 +22,8 @@ use crate::control::AdminError;
 
 /// Between two looks at the pools. A store frees what a shard has dropped within about this time.
 pub(super) const PERIOD: Duration = Duration::from_secs(5);
+/// Overwritten data counts as used for a second or two, so the least excess of so many looks counts.
+const LOOKS: usize = 4;
 /// The root learns how full a pool is in steps of three per cent, so it is asked from here on.
 const WATCHED_PERCENT: u8 = USED_PERCENT_WARNING - 5;
 /// Only healing and balancing move the data of a deleted disk, so it is measured this seldom.
@@ -32,10 +35,31 @@ type Footprint = BTreeMap<StoreId, u64>;
 /// What the last look has found.
 #[derive(Default)]
 pub(super) struct Pressure {
-    /// The used bytes of the pools that are watched. Empty after a purge, or while shards drop a disk.
-    used: BTreeMap<StoreId, u64>,
+    /// Of the pools that are watched. Empty after a purge, or while shards drop a disk.
+    fills: BTreeMap<StoreId, Fill>,
     /// What destroying each deleted disk frees, and when that was measured.
     measured: BTreeMap<VirtualDiskId, (Instant, Footprint)>,
+}
+
+/// How full a pool was at the last looks.
+#[derive(Default)]
+struct Fill {
+    used_bytes: u64,
+    /// At up to [`LOOKS`] of them, the oldest first.
+    excesses: VecDeque<u64>,
+}
+
+impl Fill {
+    /// Adds a look. Returns the excess that has lasted, unless the usage still falls.
+    fn observe(&mut self, used_bytes: u64, excess_bytes: u64) -> u64 {
+        let falls = used_bytes < std::mem::replace(&mut self.used_bytes, used_bytes);
+        if self.excesses.len() == LOOKS {
+            self.excesses.pop_front();
+        }
+        self.excesses.push_back(excess_bytes);
+        let least = self.excesses.iter().copied().min();
+        (least.filter(|_| self.excesses.len() == LOOKS && !falls)).unwrap_or(0)
+    }
 }
 
 /// A pool as its node has just reported it.
@@ -79,7 +103,7 @@ impl Trash {
     /// One look at the root's room and at the pools. It purges for one pool at most, since that
     /// frees space in the others too.
     pub(super) async fn make_room(&self, pressure: &mut Pressure) -> Result<(), AdminError> {
-        let before = std::mem::take(&mut pressure.used);
+        let mut before = std::mem::take(&mut pressure.fills);
         let overflow = self.lookup.trash(&TrashFilter::Overflow).await?;
         let reason = "the trash has more entries than the root has room for";
         self.purge_all(&overflow, Some(reason)).await?;
@@ -89,13 +113,13 @@ impl Trash {
             pressure.measured.clear();
             return Ok(());
         }
-        let used = pools.iter().map(|it| (it.store, it.used_bytes)).collect();
-        let is_settled = |it: &Pool| {
-            before
-                .get(&it.store)
-                .is_some_and(|was| *was <= it.used_bytes)
-        };
-        pools.retain(|pool| pool.excess_bytes > 0 && is_settled(pool));
+        let mut fills = BTreeMap::new();
+        pools.retain_mut(|pool| {
+            let mut fill = before.remove(&pool.store).unwrap_or_default();
+            pool.excess_bytes = fill.observe(pool.used_bytes, pool.excess_bytes);
+            fills.insert(pool.store, fill);
+            pool.excess_bytes > 0
+        });
         pools.sort_by_key(|pool| std::cmp::Reverse(pool.excess_bytes));
         for pool in &pools {
             let chosen = Box::pin(self.choose_for(pool, &view, pressure)).await?;
@@ -105,7 +129,7 @@ impl Trash {
                 return self.purge_all(&chosen, Some(&reason)).await;
             }
         }
-        pressure.used = used;
+        pressure.fills = fills;
         Ok(())
     }
 
@@ -215,5 +239,16 @@ mod tests {
         assert_eq!(excess_bytes(800, 200), 0);
         assert_eq!(excess_bytes(850, 150), 50);
         assert_eq!(excess_bytes(1000, 0), 200);
+    }
+
+    #[test]
+    fn only_an_excess_that_lasts_counts() {
+        let lasting = |looks: &[u64]| {
+            let mut fill = Fill::default();
+            let look = |used: &u64| fill.observe(*used, excess_bytes(*used, 1000 - used));
+            Vec::from_iter(looks.iter().map(look))
+        };
+        assert_eq!(lasting(&[760, 760, 770, 900, 760, 820, 830]), [0; 7]);
+        assert_eq!(lasting(&[820, 830, 840, 900, 890]), [0, 0, 0, 20, 0]);
     }
 }
