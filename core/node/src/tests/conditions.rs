@@ -164,6 +164,7 @@ async fn a_node_that_starts_without_the_master_key_says_so_in_its_first_status()
             cluster.env.sleep(SECOND).await;
             let status = store.admin().status().await.unwrap();
             assert_eq!(status.catching_up, ["n4"], "a roll waits for the check");
+            assert_eq!(status.health, Health::Degraded);
         }
         while front.node.waits_for().is_some() {
             cluster.env.sleep(SECOND / 100).await;
@@ -171,6 +172,22 @@ async fn a_node_that_starts_without_the_master_key_says_so_in_its_first_status()
         let status = front.admin().status().await.unwrap();
         assert_eq!(found(&status), [("key_unavailable:n4", Severity::Critical)]);
         assert_eq!(status.health, Health::Critical);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_status_of_a_restarted_node_has_the_shards() {
+    let (cluster, machines) = Cluster::of_three().await;
+    let mut restarted = Vec::new();
+    for (number, machine) in (1..).zip(machines) {
+        let drive = cluster.kill(number, machine);
+        let machine = cluster.try_start(number, drive).await.unwrap();
+        while machine.node.waits_for().is_some() {
+            cluster.env.sleep(SECOND / 1000).await;
+        }
+        assert!(!machine.admin().status().await.unwrap().shards.is_empty());
+        cluster.env.sleep(30 * SECOND).await;
+        restarted.push(machine);
     }
 }
 

@@ -55,6 +55,10 @@ impl Health {
                 damaged: 0,
                 silent_groups: Vec::new(),
             };
+            if self.groups.directory().table().distinct().is_empty() {
+                // A node that has just started may not know the shards yet.
+                self.cluster.newest_table().await?;
+            }
             let (shards, copies) =
                 join(self.nodes.shards(&mut view), self.surveyor.copies(&known)).await;
             let lacking = copies.sum.disks.iter();
