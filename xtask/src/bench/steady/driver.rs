@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::Row;
-use super::fullness::{CORRECTED_POINTS, TOLERANCE_POINTS, Usage};
+use super::fullness::{Rounds, Usage};
 use super::results::Reading;
 use super::store::Store;
 use crate::bench::figures::{Figures, Metric, Role, number};
@@ -39,6 +39,7 @@ pub(super) struct Driver<'a, S> {
     /// How often the disk must still be overwritten before the next aged row.
     owed_turnovers: f64,
     is_aged: bool,
+    rounds: Rounds,
     /// The number of the newest snapshot.
     snapshots: u64,
 }
@@ -73,6 +74,7 @@ impl<'a, S: Store> Driver<'a, S> {
             report,
             owed_turnovers: S::TURNOVERS.0,
             is_aged: false,
+            rounds: Rounds::default(),
             snapshots: 0,
         }
     }
@@ -86,7 +88,7 @@ impl<'a, S: Store> Driver<'a, S> {
         figures.set(Metric::Used, run.usage.percent());
         let rate = number(figures.get(Metric::Rate).unwrap_or_default());
         self.report.progress(&format!("{name}: {rate} ops/s"));
-        if row != Row::New && !run.usage.is_within(TOLERANCE_POINTS, percent) {
+        if row != Row::New && !run.usage.is_tolerable(percent) {
             let used = run.usage.percent();
             self.report.fail(format!("{name}: {used:.1} % was used"));
         }
@@ -147,11 +149,13 @@ impl<'a, S: Store> Driver<'a, S> {
     fn age(&mut self, disk: &Disk, percent: u64) -> anyhow::Result<Run> {
         let mut corrections = 0;
         loop {
-            let round = self.write(disk, Workload::SMALL_WRITES, S::ROUND_S, Conduct::default())?;
+            let (workload, plain) = (Workload::SMALL_WRITES, Conduct::default());
+            let mut round = self.write(disk, workload, S::ROUND_S, plain)?;
+            round.usage = self.rounds.smooth(round.usage, self.store.ballast_bytes());
             let (owed, used) = (self.owed_turnovers.max(0.0), round.usage.percent());
             let text = format!("  ageing: {used:.1} % used, {owed:.1} overwrites to go");
             self.report.progress(&text);
-            let is_fit = round.usage.is_within(CORRECTED_POINTS, percent);
+            let is_fit = round.usage.is_fit(percent);
             if self.owed_turnovers <= 0.0 {
                 if is_fit || corrections == CORRECTIONS_MAX {
                     self.is_aged = true;
@@ -186,13 +190,13 @@ impl<'a, S: Store> Driver<'a, S> {
             self.store.fit(peak, percent)?;
             self.create_snapshot()?;
             peak = (self.write(&disk, workload, period_s + PEAK_S, warm_up)?).usage;
-            if attempts == 0 && !peak.is_within(CORRECTED_POINTS, percent) {
+            if attempts == 0 && !peak.is_fit(percent) {
                 self.store.fit(peak, percent)?;
             }
             let run = self.write(&disk, workload, seconds, measured)?;
             self.store.delete_snapshot(&snapshot_name(self.snapshots))?;
             (peak, attempts) = (run.usage, attempts + 1);
-            if peak.is_within(TOLERANCE_POINTS, percent) || attempts == SNAPSHOT_ATTEMPTS {
+            if peak.is_tolerable(percent) || attempts == SNAPSHOT_ATTEMPTS {
                 return Ok(run);
             }
             let used = peak.percent();

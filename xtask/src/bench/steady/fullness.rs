@@ -3,9 +3,11 @@
 use crate::bench::workload::SMALL_BYTES;
 
 /// A measured run may miss its fullness by so many percentage points.
-pub(super) const TOLERANCE_POINTS: f64 = 2.0;
-/// Ageing corrects a larger error, which leaves half of the tolerance to the measured run.
-pub(super) const CORRECTED_POINTS: f64 = TOLERANCE_POINTS / 2.0;
+const TOLERANCE_POINTS: f64 = 2.0;
+/// Or by so many bytes, on small pools. Under load the used space swings by a write log's backlog.
+const SWING_BYTES: f64 = (16 << 20) as f64;
+/// Rounds of ageing whose mean is corrected. To correct each alone would add to the swing.
+const ROUNDS_AVERAGED: usize = 4;
 
 /// The space of one copy, without journals and reserves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,8 +22,19 @@ impl Usage {
         self.used_bytes as f64 * 100.0 / self.total_bytes as f64
     }
 
-    pub(super) fn is_within(self, points: f64, percent: u64) -> bool {
-        (self.percent() - percent as f64).abs() <= points
+    /// By how many times the tolerance it misses `percent`.
+    fn miss(self, percent: u64) -> f64 {
+        let points = TOLERANCE_POINTS.max(SWING_BYTES * 100.0 / self.total_bytes as f64);
+        (self.percent() - percent as f64).abs() / points
+    }
+
+    pub(super) fn is_tolerable(self, percent: u64) -> bool {
+        self.miss(percent) <= 1.0
+    }
+
+    /// Ageing corrects a larger error, which leaves half of the tolerance to the measured run.
+    pub(super) fn is_fit(self, percent: u64) -> bool {
+        self.miss(percent) <= 0.5
     }
 
     /// The bytes that must be stored in addition to reach `percent`; negative if it is fuller.
@@ -41,20 +54,49 @@ impl Usage {
     }
 }
 
+/// What was used beside the ballast in the last rounds of ageing.
+#[derive(Default)]
+pub(super) struct Rounds(Vec<u64>);
+
+impl Rounds {
+    /// Adds a round that gave `seen`, and returns that with the mean of the last rounds.
+    pub(super) fn smooth(&mut self, seen: Usage, ballast_bytes: u64) -> Usage {
+        self.0
+            .insert(0, seen.used_bytes.saturating_sub(ballast_bytes));
+        self.0.truncate(ROUNDS_AVERAGED);
+        Usage {
+            used_bytes: self.0.iter().sum::<u64>() / self.0.len() as u64 + ballast_bytes,
+            ..seen
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const HALF: Usage = Usage {
-        used_bytes: 500,
-        total_bytes: 1000,
-    };
+    fn usage(used_mib: u64, total_mib: u64) -> Usage {
+        Usage {
+            used_bytes: used_mib << 20,
+            total_bytes: total_mib << 20,
+        }
+    }
 
     #[test]
     fn a_miss_is_measured_in_points_and_in_bytes() {
-        let within = [47, 48, 52, 53].map(|percent| HALF.is_within(TOLERANCE_POINTS, percent));
+        let (large, small) = (usage(500, 1000), usage(200, 400));
+        let within = [47, 48, 52, 53].map(|percent| large.is_tolerable(percent));
         assert_eq!(within, [false, true, true, false]);
-        assert_eq!([80, 40].map(|one| HALF.missing_bytes(one)), [300, -100]);
+        assert_eq!([54, 55].map(|one| small.is_tolerable(one)), [true, false]);
+        let missing = [80, 40].map(|one| large.missing_bytes(one) >> 20);
+        assert_eq!(missing, [300, -100]);
+    }
+
+    #[test]
+    fn added_ballast_counts_at_once_and_a_swing_by_its_share() {
+        let mut rounds = Rounds::default();
+        rounds.smooth(usage(500, 1000), 0);
+        assert_eq!(rounds.smooth(usage(620, 1000), 100 << 20), usage(610, 1000));
     }
 
     #[test]

@@ -42,6 +42,7 @@ pub(super) trait Store {
     fn disk(&self) -> Disk;
     fn daemons(&mut self) -> anyhow::Result<Vec<u32>>;
     fn usage(&self) -> anyhow::Result<Usage>;
+    fn ballast_bytes(&self) -> u64;
     /// Changes ballast or capacity, so that the load which gave `seen` gives `percent`.
     fn fit(&mut self, seen: Usage, percent: u64) -> anyhow::Result<()>;
     fn create_snapshot(&self, name: &str) -> anyhow::Result<()>;
@@ -137,6 +138,10 @@ impl Store for HedgerowStore {
             usage.percent()
         );
         Ok(usage)
+    }
+
+    fn ballast_bytes(&self) -> u64 {
+        self.ballast_bytes
     }
 
     fn fit(&mut self, seen: Usage, percent: u64) -> anyhow::Result<()> {
@@ -247,6 +252,10 @@ impl Store for CephStore {
             used_bytes: self.ceph.allocated_bytes()?,
             total_bytes: self.osd_bytes,
         })
+    }
+
+    fn ballast_bytes(&self) -> u64 {
+        self.ballast_bytes
     }
 
     fn fit(&mut self, seen: Usage, percent: u64) -> anyhow::Result<()> {
