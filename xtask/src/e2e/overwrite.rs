@@ -1,5 +1,5 @@
 //! fio overwrites a small cluster that is 80 % live three times at random, and verifies each pass, through
-//! snapshots that come and go and a `kill -9`.
+//! snapshots that come and go and a `kill -9`. A last pass finds the pools nearly full.
 
 use std::path::Path;
 use std::process::Command;
@@ -23,13 +23,15 @@ const PASS_TIMEOUT: Duration = Duration::from_secs(300);
 const UNDER_WAY_BYTES: u64 = 16 << 20;
 /// A snapshot keeps what is overwritten while it lives, so it lives only so long.
 const SNAPSHOT_LIFE: Duration = Duration::from_millis(300);
+/// From here on writers are paced hardest, and bypass the write log.
+const CRITICAL_PERCENT: u64 = 93;
 
 pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let mut cluster = step("start three small nodes", || start(folder))?;
     let url = cluster.nodes[0].nbd_url("volume");
     let room = least_room(&cluster.ask("status")?)? - METADATA_BYTES;
     let mebibytes = (room * 4 / 5) >> 20;
-    let pass = |pattern: &str, block: &str, seed: u32| {
+    let fio = |pattern: &str, block: &str, seed: u32| {
         let mut command = Command::new("fio");
         command.current_dir(folder).args([
             "--name=overwrite",
@@ -42,8 +44,9 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
             "--verify=crc32c",
             "--verify_fatal=1",
         ]);
-        Background::start("fio", &mut command)
+        command
     };
+    let pass = |pattern, block, seed| Background::start("fio", &mut fio(pattern, block, seed));
     step("fill four fifths", || {
         cluster.ask(&format!("disk create volume {mebibytes}MiB"))?;
         cluster.url("volume")?;
@@ -71,7 +74,32 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("every byte is there and accounted for", || {
         account(&cluster, mebibytes)
     })?;
+    step("again, on pools that are nearly full", || {
+        crowd(&cluster, folder)?;
+        let mut command = fio("randwrite", "4k-32k", 4);
+        Background::start("fio", command.arg("--io_size=32m"))?.finish(PASS_TIMEOUT)
+    })?;
     Ok(format!("{mebibytes} MiB in {} MiB of room", room >> 20))
+}
+
+/// Fills a second disk until the pools are a little over [`CRITICAL_PERCENT`] full.
+fn crowd(cluster: &Cluster, folder: &Path) -> anyhow::Result<()> {
+    let status = cluster.ask("status")?;
+    let used = status["pools"][0]["used_bytes"].as_u64();
+    let (used, room) = (used.context("no used bytes")?, least_room(&status)?);
+    let missing = ((used + room) * (CRITICAL_PERCENT + 1) / 100).saturating_sub(used);
+    cluster.ask(&format!("disk create ballast {}MiB", (missing >> 20) + 1))?;
+    cluster.url("ballast")?;
+    let mut fill = Command::new("fio");
+    fill.current_dir(folder)
+        .args(["--name=ballast", "--ioengine=nbd", "--rw=write", "--bs=1m"])
+        .arg(format!("--uri={}", cluster.nodes[0].nbd_url("ballast")));
+    Background::start("fio", &mut fill)?.finish(PASS_TIMEOUT)?;
+    let is_critical = |pool: &Value| pool["used_percent"].as_u64() >= Some(CRITICAL_PERCENT);
+    cluster.wait_until("status", |status| {
+        list(status, "pools").iter().any(is_critical)
+    })?;
+    Ok(())
 }
 
 /// Starts fio, and returns while it writes.
