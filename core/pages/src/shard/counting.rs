@@ -74,7 +74,7 @@ pub(super) fn for_each_owner(
     let mut owned = Vec::with_capacity(entries.len());
     owned.extend(entries.iter().filter_map(Entry::owned_span));
     let mut order = Vec::from_iter(&owned);
-    order.sort_by(|one, other| one.0.cmp(&other.0));
+    order.sort_by_key(|&(owner, _)| owner);
     let spans = Vec::from_iter(order.iter().map(|(_, span)| *span));
     let mut rest = &spans[..];
     for same in order.chunk_by(|one, next| one.0 == next.0) {

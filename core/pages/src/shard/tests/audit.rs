@@ -72,7 +72,7 @@ fn check_map(state: &MemoryState) -> Result<BTreeMap<BlobName, BlobRow>, StateEr
             "live blocks of {name}"
         );
         assert!(
-            !state.0.contains_key(&keys::free(name)) || row.trimmed().is_some(),
+            !state.0.contains_key(&keys::free(name)[..]) || row.trimmed().is_some(),
             "{name} is live and free"
         );
         blobs.insert(name, row);
