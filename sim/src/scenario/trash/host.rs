@@ -25,9 +25,11 @@ pub(super) async fn trial(workload: &Workload, random: &mut Random) -> Option<()
     let volume = operator::prepare(workload, DISK, false, random).await?;
     let name = volume.name().to_owned();
     let (portal, session) = log_in_anywhere(workload, FORMER_HOST, &name).await;
+    let incarnation = || workload.cluster.world().incarnation(portal);
+    let at_login = incarnation();
     workload.sleep_ms(SETTLE_MS).await;
-    // A damaged node may stop by itself.
-    session.failure().is_none().then_some(())?;
+    // A damaged node may stop by itself, and an idle host does not notice every kill.
+    (session.failure().is_none() && incarnation() == at_login).then_some(())?;
     if workload.insist(&volume.deletion(false)).await.is_ok() {
         return workload.fail(format!("{name} was deleted without force while in use"));
     }
