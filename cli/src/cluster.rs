@@ -26,16 +26,19 @@ pub(crate) enum ClusterCommand {
 pub(crate) enum Operation {
     /// Show the settings with their defaults, or the value of one
     Get {
-        /// rebuild-after, background-rate, rebalance, split-after, tier-window, tier-hot-requests,
-        /// tier-cold-after, tier-flash-limit, new-disks, trash-time or lock-override
+        /// rebuild-after, rebuild-fill-limit, background-rate, rebalance, split-after, tier-window,
+        /// tier-hot-requests, tier-cold-after, tier-flash-limit, new-disks, trash-time or
+        /// lock-override
         key: Option<String>,
     },
     /// Change a setting of the whole cluster
     Set {
-        /// rebuild-after, background-rate, rebalance, split-after, tier-window, tier-hot-requests,
-        /// tier-cold-after, tier-flash-limit, new-disks, trash-time or lock-override
+        /// rebuild-after, rebuild-fill-limit, background-rate, rebalance, split-after, tier-window,
+        /// tier-hot-requests, tier-cold-after, tier-flash-limit, new-disks, trash-time or
+        /// lock-override
         key: String,
-        /// rebuild-after: 1s to 30d. background-rate, for each node: 1MiB/s or more, or
+        /// rebuild-after: 1s to 30d. rebuild-fill-limit: 85% to 100%.
+        /// background-rate, for each node: 1MiB/s or more, or
         /// `unlimited`. rebalance: `on` or `off`. split-after: 8 rows or more, or `never`.
         /// tier-window: 2s to 1d. tier-hot-requests: 1 or more. tier-cold-after: 2s to 365d.
         /// tier-flash-limit: 1% to 85%. new-disks: `open` or `closed`. trash-time: 0 to 366d.

@@ -462,6 +462,7 @@ fn main() -> ExitCode {
         .enable_all()
         // Made when they are needed; the shares of the directories bound them, so that no disk waits for another.
         .max_blocking_threads(4096)
+        .thread_keep_alive(allocator::IDLE_THREAD_LIFETIME)
         .on_thread_park(allocator::collect_if_due)
         .build()
         .expect("a runtime needs threads, and the machine refused them");

@@ -18,6 +18,7 @@ use crate::{confirm, duration, render};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Key {
     RebuildAfter,
+    RebuildFillLimit,
     BackgroundRate,
     Rebalance,
     SplitAfter,
@@ -31,8 +32,9 @@ enum Key {
 }
 
 impl Key {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::RebuildAfter,
+        Self::RebuildFillLimit,
         Self::BackgroundRate,
         Self::Rebalance,
         Self::SplitAfter,
@@ -48,6 +50,7 @@ impl Key {
     fn name(self) -> &'static str {
         match self {
             Self::RebuildAfter => "rebuild-after",
+            Self::RebuildFillLimit => "rebuild-fill-limit",
             Self::BackgroundRate => "background-rate",
             Self::Rebalance => "rebalance",
             Self::SplitAfter => "split-after",
@@ -64,6 +67,7 @@ impl Key {
     fn meaning(self) -> &'static str {
         match self {
             Self::RebuildAfter => "how long a node is down before it is rebuilt elsewhere",
+            Self::RebuildFillLimit => "how far a rebuild, a drain or a policy change fills a pool",
             Self::BackgroundRate => "the limit on each node's background work",
             Self::Rebalance => "whether data moves to even out the pools",
             Self::SplitAfter => "how many rows of metadata a shard holds before it is split",
@@ -91,6 +95,7 @@ impl Key {
         let rate = |bytes| format!("{}/s", ByteCount(bytes));
         match self {
             Self::RebuildAfter => duration::text(values.rebuild_after_ms),
+            Self::RebuildFillLimit => format!("{}%", values.rebuild_fill_limit_percent),
             Self::BackgroundRate => {
                 let limit = values.background_bytes_per_second;
                 limit.map_or_else(|| "unlimited".into(), rate)
@@ -123,6 +128,7 @@ impl Key {
         match (self, word.as_str()) {
             (_, "default") | (Self::LockOverride, "unset") => {}
             (Self::RebuildAfter, _) => settings.rebuild_after_ms = milliseconds(value)?,
+            (Self::RebuildFillLimit, _) => settings.set_fill_limit(percent(value)?),
             (Self::BackgroundRate, "unlimited" | "none") => {
                 settings.background_bytes_per_second = None;
             }
@@ -143,11 +149,7 @@ impl Key {
                 tiers.hot_requests = count(value).map_err(wrong)?;
             }
             (Self::TierColdAfter, _) => tiers.cold_after_ms = milliseconds(value)?,
-            (Self::TierFlashLimit, _) => {
-                let percent = word.strip_suffix('%').unwrap_or(&word).trim().parse();
-                let wrong = |_| format!("{value:?} is not a percentage such as 80%");
-                tiers.flash_limit_percent = percent.map_err(wrong)?;
-            }
+            (Self::TierFlashLimit, _) => tiers.flash_limit_percent = percent(value)?,
             (Self::NewDisks, "open" | "closed") => settings.set_closes_new_disks(word == "closed"),
             (Self::NewDisks, _) => return Err(format!("{value:?} is neither `open` nor `closed`")),
             (Self::TrashTime, _) => settings.set_trash_time(trash_time(value)?),
@@ -155,6 +157,7 @@ impl Key {
         tiers.check()?;
         settings.set_tiers(tiers);
         settings.check()?;
+        settings.checked_fill_limit()?;
         Ok(settings)
     }
 
@@ -162,6 +165,7 @@ impl Key {
         let (wanted, mut tiers) = (from.tiers(), to.tiers());
         match self {
             Self::RebuildAfter => to.rebuild_after_ms = from.rebuild_after_ms,
+            Self::RebuildFillLimit => to.set_fill_limit(from.fill_limit_percent()),
             Self::BackgroundRate => {
                 to.background_bytes_per_second = from.background_bytes_per_second;
             }
@@ -183,6 +187,11 @@ impl Key {
 
 fn milliseconds(text: &str) -> Result<u64, String> {
     Ok(u64::try_from(duration::parse(text)?.as_millis()).unwrap_or(u64::MAX))
+}
+
+fn percent(text: &str) -> Result<u8, String> {
+    let number = text.trim().strip_suffix('%').unwrap_or(text);
+    (number.trim().parse()).map_err(|_| format!("{text:?} is not a percentage such as 85%"))
 }
 
 fn trash_time(text: &str) -> Result<Duration, String> {
@@ -338,6 +347,8 @@ mod tests {
             ("tier-hot-requests", "2k", "2000"),
             ("tier-cold-after", "2h", "2h"),
             ("tier-flash-limit", "60", "60%"),
+            ("rebuild-fill-limit", " 95 % ", "95%"),
+            ("rebuild-fill-limit", "default", "90%"),
             ("trash-time", "36h", "1d12h"),
             ("trash-time", "off", "0s"),
             ("trash-time", "default", "1d"),
@@ -363,6 +374,8 @@ mod tests {
             ("background-rate", "1G/h", "such as 100MiB/s"),
             ("tier-window", "1s", "between 2 seconds and 1 day"),
             ("tier-hot-requests", "many", "number of requests"),
+            ("rebuild-fill-limit", "80%", "between 85% and 100%"),
+            ("rebuild-fill-limit", "0.95", "not a percentage"),
             ("tier-flash-limit", "99%", "between 1% and 85%"),
             ("trash-time", "6m", "6mo for months"),
             ("trash-time", "2y", "at most 366 days"),

@@ -7,7 +7,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use hedgerow_env::Instant;
+use hedgerow_env::{Instant, RunningRequest, Slot};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::node::Inner;
@@ -27,9 +27,31 @@ pub(crate) struct Admission {
     state: Mutex<State>,
 }
 
+/// A connection's place among the accepted ones.
+pub(crate) enum Place {
+    Served {
+        _permit: OwnedSemaphorePermit,
+    },
+    /// A newer connection may take it.
+    Anonymous(Slot),
+}
+
+impl Place {
+    pub(crate) fn served(all: &Arc<Semaphore>) -> Option<Self> {
+        let permit = Arc::clone(all).try_acquire_owned().ok()?;
+        Some(Self::Served { _permit: permit })
+    }
+
+    pub(crate) fn slot(&self) -> Option<&Slot> {
+        match self {
+            Self::Served { .. } => None,
+            Self::Anonymous(slot) => Some(slot),
+        }
+    }
+}
+
 struct State {
-    /// One of the accepted connections.
-    connection: OwnedSemaphorePermit,
+    connection: Place,
     /// The slots that authentication adds, until it has.
     withheld: Option<usize>,
     /// When the connection began, or its caller was last authenticated.
@@ -40,7 +62,7 @@ impl Admission {
     pub(crate) fn new(
         inner: &Inner,
         trust: Trust,
-        connection: OwnedSemaphorePermit,
+        connection: Place,
         served: Arc<Semaphore>,
     ) -> Self {
         let all = usize::try_from(inner.config.served_requests).expect("32 bits fit a usize");
@@ -62,12 +84,18 @@ impl Admission {
         let mut state = self.state();
         state.renewed = now;
         if let Some(withheld) = state.withheld
-            && let Ok(connection) = Arc::clone(&self.served).try_acquire_owned()
+            && let Some(connection) = Place::served(&self.served)
         {
             drop(std::mem::replace(&mut state.connection, connection));
             state.withheld = None;
             self.slots.add_permits(withheld);
         }
+    }
+
+    /// Keeps a connection without a certificate from being displaced while a request of it runs.
+    pub(crate) fn request(&self) -> Option<RunningRequest> {
+        let is_anonymous = self.trust == Trust::Anonymous;
+        is_anonymous.then(|| self.state().connection.slot().map(Slot::request))?
     }
 
     pub(crate) fn has_expired(&self, now: Instant) -> bool {

@@ -265,7 +265,7 @@ fn refusal(peer: &Peer, hello: &Hello, reply: &HelloReply, confirm: &HelloConfir
 pub(crate) async fn welcome(
     inner: &Arc<Inner>,
     mut stream: Stream,
-    room: bool,
+    room: &mut (dyn FnMut() -> bool + Send),
 ) -> Option<(Agreement, Trust, Stream, Decoder)> {
     let env = &inner.env;
     let from = stream.peer_address.clone();
@@ -317,7 +317,7 @@ async fn last_word(stream: &mut Stream, mut decoder: Decoder) -> Option<HelloCon
 async fn answer(
     inner: &Arc<Inner>,
     stream: &mut Stream,
-    room: bool,
+    room: &mut (dyn FnMut() -> bool + Send),
 ) -> Result<(NodeId, Trust, Option<Agreement>, Decoder), Failure> {
     let mut decoder = Decoder::new(HELLO_BYTES_MAX);
     let hello = receive_hello(inner, stream, &mut decoder).await?;
@@ -332,7 +332,7 @@ async fn answer(
     };
     let own = introduction_to(inner, trust);
     let (reply, agreement) = handshake::answer(own, &hello, &|store| inner.knowledge(store));
-    let (reply, agreement) = if room {
+    let (reply, agreement) = if room() {
         (reply, agreement)
     } else {
         (busy(reply), None)

@@ -18,6 +18,7 @@ mod members;
 mod name;
 mod relay;
 
+pub use self::disks::DiskListUpdate;
 use std::sync::Arc;
 use std::time::Duration;
 

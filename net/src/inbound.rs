@@ -32,6 +32,7 @@ struct Permits {
     _slot: OwnedSemaphorePermit,
     _bytes: OwnedSemaphorePermit,
     _serving: Serving,
+    _running: Option<hedgerow_env::RunningRequest>,
     charge: Charge,
 }
 
@@ -72,12 +73,13 @@ impl Inbound {
             header,
             deadline,
         };
-        let serving = self.inner.serving();
+        let (serving, running) = (self.inner.serving(), self.admission.request());
         let permits = move |slot, bytes, charge| Permits {
             charge,
             _slot: slot,
             _bytes: bytes,
             _serving: serving,
+            _running: running,
         };
         let (slots, bytes) = (Arc::clone(&self.admission.slots), Arc::clone(&self.bytes));
         if let Ok(slot) = Arc::clone(&slots).try_acquire_owned()

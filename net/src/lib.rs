@@ -49,7 +49,7 @@ mod wire;
 
 pub use config::RpcConfig;
 pub use directory::Directory;
-pub use groups::{FinaliseError, GroupClient, GroupError, GroupName};
+pub use groups::{DiskListUpdate, FinaliseError, GroupClient, GroupError, GroupName};
 pub use hello::{PREVIEW_ADVICE, VersionRange};
 pub use identity::{Identity, Peer, PeerObserver, RoleSet, StoreStamp};
 pub use rpc::Rpc;

@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use hedgerow_env::{
-    Authentication, Env, Instant, Listener, NodeId, Random, StoreId, Stream, event,
+    Authentication, Env, Gate, GateLimits, Instant, Listener, NodeId, Random, Slot, StoreId,
+    Stream, event,
 };
 use tokio::sync::{Notify, Semaphore};
 
-use crate::admission::Admission;
+use crate::admission::{Admission, Place};
 use crate::budget::Budget;
 use crate::hello::Verdict;
 use crate::inbound::Inbound;
@@ -35,8 +36,8 @@ use crate::{
 const LATENCIES_MAX: usize = 8192;
 /// No call waits longer, and no request is served longer: clocks need not reach further.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
-/// Connections beyond the limit that are told so at the same time; others are just dropped.
-const REFUSED_AT_ONCE: usize = 64;
+/// Connections whose hello is awaited: every node of a large cluster may connect at once.
+const GREETINGS_AT_ONCE: usize = 1024;
 /// Connections without a certificate. They have a limit of their own, so they cannot crowd out nodes.
 const ANONYMOUS_AT_ONCE: usize = 32;
 /// After an error of the listener (out of file descriptors, mostly).
@@ -72,11 +73,13 @@ struct Links {
     open: BTreeMap<u64, Weak<Link>>,
 }
 
-/// The accepted connections: those that are served, and those that are told why they are not.
+/// The accepted connections.
 struct Accepted {
+    /// A permit for each that has had its hello answered.
     served: Arc<Semaphore>,
-    anonymous: Arc<Semaphore>,
-    refused: Semaphore,
+    /// Those that are still in their handshake.
+    greeting: Gate,
+    anonymous: Gate,
 }
 
 /// Counts one request that is being served.
@@ -357,8 +360,8 @@ impl Inner {
         let limit = usize::try_from(self.config.accepted_connections).unwrap_or(usize::MAX);
         let connections = Arc::new(Accepted {
             served: Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS))),
-            anonymous: Arc::new(Semaphore::new(ANONYMOUS_AT_ONCE)),
-            refused: Semaphore::new(REFUSED_AT_ONCE),
+            greeting: Gate::new(GateLimits::total(GREETINGS_AT_ONCE)),
+            anonymous: Gate::new(GateLimits::total(ANONYMOUS_AT_ONCE)),
         });
         let mut accepting = Accepting {
             inner: Arc::clone(&self),
@@ -389,30 +392,45 @@ impl Inner {
     }
 
     async fn admit(self: Arc<Self>, stream: Stream, connections: Arc<Accepted>) {
-        let limit = match stream.reader.authentication() {
-            Authentication::Plaintext | Authentication::Certificate(_) => &connections.served,
-            Authentication::TlsRequired | Authentication::Anonymous => &connections.anonymous,
+        let is_anonymous = match stream.reader.authentication() {
+            Authentication::Plaintext | Authentication::Certificate(_) => false,
+            Authentication::TlsRequired | Authentication::Anonymous => true,
         };
-        let room = Arc::clone(limit).try_acquire_owned().ok();
-        let _refused = if room.is_none() {
-            let Ok(refused) = connections.refused.try_acquire() else {
-                event!(self.env, Warn, "net", "no time for {}", stream.peer_address);
-                return;
-            };
-            Some(refused)
-        } else {
-            None
-        };
-        let welcome = connect::welcome(&self, stream, room.is_some()).await;
-        let (Some((agreement, trust, stream, decoder)), Some(connection)) = (welcome, room) else {
+        let address = stream.peer_ip();
+        let Ok(greeting) = connections.greeting.admit(address) else {
             return;
         };
-        let admission = Admission::new(&self, trust, connection, Arc::clone(&connections.served));
+        // A place is taken only after the hello, so silent connections hold none.
+        let mut place = None;
+        let mut has_room = || {
+            place = match is_anonymous {
+                true => connections
+                    .anonymous
+                    .admit(address)
+                    .ok()
+                    .map(Place::Anonymous),
+                false => Place::served(&connections.served),
+            };
+            place.is_some()
+        };
+        let welcome = Box::pin(connect::welcome(&self, stream, &mut has_room));
+        let welcome = greeting.unless_displaced(welcome).await.flatten();
+        drop(greeting);
+        let (Some((agreement, trust, stream, decoder)), Some(place)) = (welcome, place) else {
+            return;
+        };
+        let displaced = place.slot().map(Slot::displaced);
+        let admission = Admission::new(&self, trust, place, Arc::clone(&connections.served));
         let handler = Arc::new(Inbound::new(&self, admission));
         let queue = self.config.served_requests;
         let stream = (stream, decoder);
         let link = Link::start(&self.env, &self.config, agreement, stream, queue, handler);
         self.opened(&link);
+        if let Some(displaced) = displaced
+            && let Either::Left(_) = select(pin!(displaced), pin!(link.closed.wait())).await
+        {
+            link.close(CloseReason::Denied("a newer connection took its place"));
+        }
     }
 
     /// One call: to this node in place, to others over their connection.

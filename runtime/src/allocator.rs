@@ -17,8 +17,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// As long as mimalloc keeps freed memory for reuse.
 const COLLECT_PAUSE: Duration = Duration::from_secs(1);
 
+/// How long a thread for blocking work is kept idle. Each keeps some MiB of freed memory until it ends.
+pub const IDLE_THREAD_LIFETIME: Duration = Duration::from_millis(500);
+
 /// With less memory than this, the program's code alone fills much of what the shares leave.
-const SMALL_MEMORY_BYTES: u64 = 256 << 20;
+const SMALL_MEMORY_BYTES: u64 = 512 << 20;
 
 /// Sets how soon freed memory returns to the system: after a second, or with little memory at once,
 /// which costs page faults.

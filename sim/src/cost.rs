@@ -22,6 +22,8 @@ const TOLERANCE: f64 = 0.15;
 const SLACK: f64 = 0.2;
 /// The longest poll depends on what happens to be queued, so it differs more.
 const POLL_TOLERANCE: f64 = 0.6;
+/// An operation may cost so many times as much beside the larger crowd.
+const GROWTH_MAX: f64 = 2.0;
 const TABLE_HEAD: &str = "\
 # What one operation costs three nodes (docs/cost.md). CI fails if a count differs too much from this.
 # Written by `hedgerow-sim measure cost --write sim/costs.toml`.
@@ -35,10 +37,14 @@ type Table = BTreeMap<String, BTreeMap<String, f64>>;
 pub(crate) struct MeasureCost {
     /// The kinds of operation [default: all]
     workloads: Vec<Workload>,
-    /// Operations of each kind [default: from 64 large ones to 4096 small ones]
+    /// Operations of each kind [default: from 32 to 4096]
     #[arg(long, value_parser = value_parser!(u32).range(1..=65_536))]
     operations: Option<u32>,
-    /// Also count instructions, and the most in one poll. Needs valgrind on x86-64, and an optimised build
+    /// The sizes of the two crowds, for the kinds from `disks` on
+    #[arg(long, value_name = "FEW,MANY", value_delimiter = ',', num_args = 1, default_value = "30,300",
+        value_parser = value_parser!(u32).range(1..=16_000), conflicts_with_all = ["check", "write"])]
+    beside: Vec<u32>,
+    /// Also count instructions, and the most in one poll. Needs valgrind on x86-64 and an optimised build, and leaves out the kinds from `disks` on
     #[arg(long)]
     instructions: bool,
     /// Keep callgrind's files below this directory, for callgrind_annotate
@@ -123,6 +129,13 @@ impl MeasureCost {
     /// With instructions, it also returns the task of the longest poll.
     fn count(&self, seed: u64, workload: Workload) -> Result<(Row, Option<String>)> {
         let operations = self.operations.unwrap_or(workload.default_operations());
+        if workload.has_crowd() {
+            let crowds = <[u32; 2]>::try_from(&self.beside[..]).ok();
+            let crowds = crowds.filter(|[few, many]| few < many);
+            let crowds = crowds.context("--beside takes two sizes, the smaller first")?;
+            let row = cost::compare(seed, workload, operations, crowds);
+            return Ok((row.map_err(|error| anyhow!(error))?, None));
+        }
         let counted = match (&self.marked, self.instructions) {
             (Some(polls), _) => {
                 cost::count_and_mark(seed, workload, operations, polls.iter().copied().collect())
@@ -215,6 +228,11 @@ fn parse_table(text: &str) -> Result<Table> {
 /// A count that has fallen differs too, or else a later rise would go unseen.
 fn differences(row: &Row, expected: Option<&BTreeMap<String, f64>>) -> Vec<String> {
     let difference = |(key, value): &(&str, f64)| {
+        // These rows are small differences of large counts, so they are held to a bound instead.
+        if row.iter().any(|(key, _)| *key == cost::GROWTH) {
+            let grows = *key == cost::GROWTH && *value > GROWTH_MAX;
+            return grows.then(|| format!("the cost grows {value} times with the crowd"));
+        }
         let Some(expected) = expected.and_then(|counts| counts.get(*key)) else {
             return Some(format!("the table lacks {key}"));
         };
@@ -264,5 +282,7 @@ mod tests {
         assert_eq!(count(vec![("polls", 43.0), ("syncs", 0.1)]), 0);
         assert_eq!(count(vec![("polls", 50.0), ("syncs", 1.0)]), 2);
         assert_eq!(count(vec![("polls", 30.0), ("reads", 0.0)]), 2);
+        assert_eq!(count(vec![("rpcs_few", 9.0), ("growth", 1.3)]), 0);
+        assert_eq!(count(vec![("rpcs_few", 9.0), ("growth", 2.1)]), 1);
     }
 }

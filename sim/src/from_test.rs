@@ -57,7 +57,7 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     (plan.files, plan.late_writes, plan.imports) = (false, false, false);
     (plan.clustered, plan.pair, plan.nvme) = (false, false, false);
     (plan.incidents, plan.disaster) = (None, None);
-    (plan.rot, plan.mirror) = (None, None);
+    (plan.rot, plan.mirror, plan.full_rebuild) = (None, None, None);
     (plan.release, plan.formed_at_level) = (Release::default(), None);
     plan.tunables = None;
     (plan.knobs, plan.bursts, plan.aged) = Default::default();

@@ -7,6 +7,7 @@
 //! processes over, `target` runs them as they are; `coverage` shows which faults struck during what;
 //! `measures` times rebuilds and stalls; `disaster` destroys nodes for good, and recovers the
 //! cluster; `mirror` runs two clusters; `rot` corrupts drives beneath their page caches;
+//! `full_rebuild` has a full cluster lose a node; `site` is the cluster of those two;
 //! `sent` records which requests a run sends; `scenario_file` reads a user's cluster and faults.
 //! Invariant: the same plan gives the same trace.
 
@@ -25,6 +26,7 @@ pub mod coverage;
 pub mod disaster;
 mod form;
 pub mod from_test;
+pub mod full_rebuild;
 pub mod measures;
 pub mod mirror;
 pub mod oracles;
@@ -33,6 +35,7 @@ pub mod scenario;
 pub mod scenario_file;
 pub mod sent;
 pub mod shrink;
+mod site;
 pub mod story;
 pub mod tape;
 pub mod target;

@@ -41,6 +41,10 @@ struct SettingsChange {
     #[serde(default, deserialize_with = "present")]
     #[schema(minimum = 1000, maximum = 2_592_000_000_u64, nullable = false)]
     rebuild_after_ms: Option<u64>,
+    /// A rebuild, a drain or a change of policy fills a pool no further than this.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(minimum = 85, maximum = 100, nullable = false)]
+    rebuild_fill_limit_percent: Option<u8>,
     /// The limit on each node's background work; `null` for none.
     #[serde(default, deserialize_with = "present")]
     #[schema(value_type = Option<u64>, minimum = 1_048_576)]
@@ -114,6 +118,9 @@ impl SettingsChange {
         }
         if let Some(closes) = self.new_disks_closed {
             settings.set_closes_new_disks(closes);
+        }
+        if let Some(percent) = self.rebuild_fill_limit_percent {
+            settings.set_fill_limit(percent);
         }
         if let Some(time_ms) = self.trash_time_ms {
             settings.set_trash_time(std::time::Duration::from_millis(time_ms));

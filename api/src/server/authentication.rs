@@ -207,6 +207,9 @@ pub(super) async fn authenticate(
 ) -> Result<Response, Rejection> {
     let token = bearer(request.headers())?.to_owned();
     let identity = authenticator.identify(&token, source).await?;
+    if let Some(slot) = request.extensions().get::<hedgerow_env::Slot>() {
+        slot.prove();
+    }
     let client = authenticator.client(identity.principal(source.0.to_string()));
     request.extensions_mut().insert(Caller {
         client: Arc::new(client),

@@ -26,7 +26,8 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures_util::future::select;
 use hedgerow_env::{
-    AbortOnDrop, Account, BoxFuture, Env, Listener, NetworkError, Stream, StreamKind,
+    AbortOnDrop, Account, BoxFuture, Env, GateLimits, Listener, NetworkError, Slot, Stream,
+    StreamKind,
 };
 use hedgerow_http::accept::{self, Admission, Connections, Io, Source, Transport};
 use hyper::server::conn::http1;
@@ -182,7 +183,7 @@ impl Treatment {
 }
 
 /// What each request learns of its connection.
-type Extensions = (Source, ConnectionDeadline, Account);
+type Extensions = (Source, ConnectionDeadline, Account, Slot);
 
 struct Acceptor {
     env: Env,
@@ -192,34 +193,33 @@ struct Acceptor {
 
 impl Acceptor {
     async fn run(self: Arc<Self>, mut listener: Box<dyn Listener>) {
-        let connections = Connections::new(CONNECTIONS_MAX, SOURCE_CONNECTIONS_MAX);
+        let limits = GateLimits {
+            connections: CONNECTIONS_MAX,
+            from_one_address: SOURCE_CONNECTIONS_MAX,
+        };
+        let connections = Connections::new(self.env.client_memory(), limits);
         loop {
             let stream = accept::next_stream(&self.env, "api", &mut *listener).await;
             let source = Source::of(&stream);
-            let (admission, account) =
-                connections.admit_within(self.env.client_memory(), source.network());
-            let (slot, treatment, timeout) = match admission {
-                Admission::Serve(slot) => (
-                    slot,
-                    Treatment::Serve,
-                    CONNECTION_AGE_MAX + LAST_RESPONSE_TIMEOUT,
-                ),
-                Admission::Refuse(slot) => (slot, Treatment::TooManyConnections, REFUSAL_TIMEOUT),
-                Admission::Drop => continue,
+            let Some(admission) = connections.admit(source.network()) else {
+                continue;
+            };
+            let Admission { slot, account, .. } = admission;
+            let (treatment, timeout) = match admission.is_refused {
+                false => (Treatment::Serve, CONNECTION_AGE_MAX + LAST_RESPONSE_TIMEOUT),
+                true => (Treatment::TooManyConnections, REFUSAL_TIMEOUT),
             };
             let this = Arc::clone(&self);
             self.env.spawn("api-connection", async move {
                 let deadline = ConnectionDeadline::new(this.env.now() + timeout);
                 let connection = pin!(this.connection(
                     stream,
-                    (source, deadline.clone(), account.clone()),
+                    (source, deadline.clone(), account.clone(), slot.clone()),
                     treatment
                 ));
                 // However it ends, there is nobody to tell.
-                deadline
-                    .limit(&this.env, select(connection, account.evicted()))
-                    .await;
-                drop(slot);
+                let served = deadline.limit(&this.env, select(connection, account.evicted()));
+                slot.unless_displaced(served).await;
             });
         }
     }
@@ -243,7 +243,7 @@ impl Acceptor {
     async fn http(
         &self,
         mut io: Box<dyn Io>,
-        (source, deadline, account): Extensions,
+        (source, deadline, account, slot): Extensions,
         treatment: Treatment,
     ) -> Option<()> {
         let router = TowerToHyperService::new(self.router.clone());
@@ -251,8 +251,11 @@ impl Acceptor {
             request.extensions_mut().insert(source);
             request.extensions_mut().insert(deadline.clone());
             request.extensions_mut().insert(account.clone());
+            request.extensions_mut().insert(slot.clone());
+            let running = slot.request();
             let routed = treatment.refusal().ok_or_else(|| router.call(request));
             async move {
+                let _until_the_response = running;
                 match routed {
                     Ok(refusal) => Ok::<_, Infallible>(refusal),
                     Err(response) => response.await,

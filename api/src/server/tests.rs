@@ -214,7 +214,12 @@ async fn heads_bodies_and_connections_have_limits() {
     for _ in 0..SOURCE_CONNECTIONS_MAX {
         idle.push(stage.connect().await);
     }
-    assert_eq!(stage.get("/healthz", "1").await, 429);
+    assert_eq!(stage.get("/healthz", "1").await, 200);
+    let (began, oldest) = (stage.env.now(), idle[0].reader.read(1).await);
+    assert!(
+        oldest.unwrap_or_default().is_empty() && stage.env.now() == began,
+        "it made room"
+    );
     let mut last = idle.swap_remove(SOURCE_CONNECTIONS_MAX / 2);
     assert!(
         last.reader.read(1).await.unwrap_or_default().is_empty(),

@@ -34,6 +34,7 @@ export function settingTexts({
 }) {
   return {
     rebuild: period(rest.rebuild_after_ms / 1000),
+    fill: `${rest.rebuild_fill_limit_percent} %`,
     rate: rate == null ? "Unlimited" : throughput(rate),
     rebalance: rest.rebalance ? "On" : "Off",
     split: blobs == null ? "Never" : `${count(blobs)} rows`,
@@ -51,6 +52,7 @@ export function EditSettings({ all }) {
   const { settings, defaults } = all;
   const before = {
     rebuild: quantity(settings.rebuild_after_ms / 1000, TIME_UNITS),
+    fill: String(settings.rebuild_fill_limit_percent),
     rate: quantity(settings.background_bytes_per_second, RATE_UNITS),
     rebalance: settings.rebalance,
     opensNew: !settings.new_disks_closed,
@@ -63,8 +65,9 @@ export function EditSettings({ all }) {
   };
   const { values, bind } = useForm(before);
   /** @type {(values: typeof before) => Partial<Api.SettingValues>} */
-  const body = ({ rebuild, rate, rebalance, opensNew, trash, split, ...tiers }) => ({
+  const body = ({ rebuild, fill, rate, rebalance, opensNew, trash, split, ...tiers }) => ({
     rebuild_after_ms: (valueOf(rebuild) ?? 0) * 1000,
+    rebuild_fill_limit_percent: Number(fill),
     background_bytes_per_second: valueOf(rate),
     rebalance,
     new_disks_closed: !opensNew,
@@ -84,6 +87,9 @@ export function EditSettings({ all }) {
     disabled=${isUnchanged(before, values)} question=${values.opensNew && !before.opensNew && OPEN}>
     <${QuantityField} label="Rebuild a node that is down after" required ...${bind("rebuild")}
       hint="Default: ${usual.rebuild}." />
+    <${TextField} label="Rebuilds and drains fill a pool up to, in %" inputmode="numeric" required
+      pattern="[0-9]{1,3}" hint="Default: ${usual.fill}. The rest is left to hosts."
+      ...${bind("fill")} />
     <${QuantityField} label="Background work on each node" placeholder="Unlimited"
       ...${bind("rate")}
       hint="Default: ${usual.rate}." />

@@ -29,9 +29,11 @@ function Healing() {
     data &&
     html`<${Button} icon="edit" onClick=${() => openDialog(EditSettings, { all: data })}>Edit<//>`;
   const facts = (/** @type {Api.ClusterSettings} */ { settings }) => {
-    const { rebuild, rate, rebalance, split, newDisks, trash, ...tiers } = settingTexts(settings);
+    const { rebuild, fill, rate, rebalance, split, newDisks, trash, ...tiers } =
+      settingTexts(settings);
     return html`<${Facts} rows=${[
       ["Rebuild a node after", rebuild],
+      ["Rebuilds fill pools up to", fill],
       ["Rate on each node", rate],
       ["Rebalancing", rebalance],
       ["Split a shard after", split],

@@ -30,6 +30,8 @@ pub struct DiskHealth {
     pub blocked_containers: u64,
     /// What those lack.
     pub blocked_reason: Option<String>,
+    /// Bytes of its own copies that are to be made, and for which no pool has room.
+    pub waiting_for_room_bytes: u64,
     /// Logical bytes that it wrote and that are marked as lost, in it or in its snapshots.
     pub lost_bytes: u64,
 }
@@ -49,6 +51,7 @@ impl From<DiskReplication> for DiskHealth {
         Self {
             health,
             lost_bytes: copies.lost_bytes(),
+            waiting_for_room_bytes: copies.waiting_for_room_bytes(),
             corrupt_bytes: copies.corrupt_bytes(),
             under_replicated_bytes: copies.under_replicated_bytes,
             in_flight_bytes: copies.in_flight_bytes,
@@ -108,7 +111,11 @@ impl DiskHealth {
     pub fn obstacle(&self) -> Option<String> {
         let blocked = counted(self.blocked_containers, "container");
         let reason = self.blocked_reason.as_ref()?;
-        Some(format!("{blocked} cannot meet its policy: {reason}"))
+        let room = match self.waiting_for_room_bytes {
+            0 => String::new(),
+            bytes => format!("; {} waits for room", ByteCount(bytes)),
+        };
+        Some(format!("{blocked} cannot meet its policy: {reason}{room}"))
     }
 }
 

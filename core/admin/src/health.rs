@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use hedgerow_env::{ByteCount, NodeId};
 use hedgerow_protocol::{
-    CatchingUp, ClusterReport, HealthReport, NodeRecord, NodeState, Policy, Residence,
-    SecurityReport,
+    CatchingUp, ClusterReport, DiskReplication, HealthReport, NodeRecord, NodeState, Policy,
+    Residence, SecurityReport,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -50,6 +50,7 @@ pub(crate) fn assess(healing: &HealthReport, status: &ClusterStatus) -> (Health,
         None => findings.extend(quorums(report, &status.nodes)),
     }
     findings.extend(crate::conditions::findings(status));
+    findings.extend(lack_of_room(healing));
     findings.extend(copies(report, status));
     findings.extend(pools.iter().filter_map(space));
     findings.extend(pools.iter().filter_map(oversized));
@@ -229,6 +230,22 @@ fn disks(all: &[NamedDiskHealth]) -> Vec<Finding> {
     let losses = all.iter().filter_map(|one| Some((one, one.copies.loss()?)));
     findings.extend(some_disks(Health::Degraded, losses));
     findings
+}
+
+/// How much room the copies need that a rebuild, a drain or a change of policy waits with.
+fn lack_of_room(healing: &HealthReport) -> Option<Finding> {
+    let disks = healing.replication.disks.iter();
+    let bytes: u64 = disks.map(DiskReplication::waiting_for_room_bytes).sum();
+    let raise = match healing.state.settings.settings.fill_limit_percent() {
+        100 => String::new(),
+        limit => format!(", or raise rebuild-fill-limit from {limit}%"),
+    };
+    let text = format!(
+        "copies wait for {} of room, and are made as soon as there is some: add a pool or a node, \
+         delete data{raise}",
+        ByteCount(bytes)
+    );
+    (bytes > 0).then_some((Health::Degraded, text))
 }
 
 fn some_disks<'a>(

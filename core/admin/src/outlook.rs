@@ -29,7 +29,8 @@ pub struct Outlook {
     pub usable_capacity_bytes: Option<u64>,
     /// The sizes of all block disks, in percent of that. Above 100 they cannot all be filled.
     pub overcommit_percent: Option<u64>,
-    /// Whether the others could take the copies of any one node that is lost.
+    /// Whether the others could take the copies of any one node that is lost, within
+    /// `rebuild-fill-limit`.
     pub can_rebuild: Option<bool>,
     /// Why not.
     pub rebuild_obstacle: Option<String>,
@@ -119,8 +120,8 @@ fn by_node(status: &ClusterStatus, figure: impl Fn(&Pool) -> Option<u64>) -> Vec
 fn rebuild_obstacle(
     status: &ClusterStatus,
     sizes: &[u64],
-    factors: &[u8],
-    widest: Option<Scheme>,
+    (factors, widest): (&[u8], Option<Scheme>),
+    fill_limit_percent: u8,
 ) -> Option<String> {
     let most = factors
         .last()
@@ -141,6 +142,13 @@ fn rebuild_obstacle(
             "erasure coding {scheme} needs {needed} data nodes to have one to spare"
         ));
     }
+    // Data that one more loss would destroy passes the fill limit.
+    let passes_limit = most <= 2 && widest.is_none_or(|it| it.width() - it.data() == 1);
+    let limit_percent = if passes_limit {
+        100
+    } else {
+        fill_limit_percent
+    };
     let most = most.max(widest.map_or(0, Scheme::width));
     let live = status
         .pools
@@ -149,6 +157,7 @@ fn rebuild_obstacle(
         .filter_map(live_bytes);
     let needed = live.fold(status.under_replicated_bytes, u64::saturating_add);
     let room = fitting(&sizes[1..], most.into()).saturating_mul(most.into());
+    let room = room - room / 100 * u64::from(100 - limit_percent);
     let lacking = needed.checked_sub(room).filter(|bytes| *bytes > 0)?;
     Some(format!(
         "without the largest node {} of raw space would be lacking",
@@ -158,7 +167,12 @@ fn rebuild_obstacle(
 
 impl ClusterStatus {
     /// Fills in what follows from the pools. `widest` is the scheme in use that needs the most nodes.
-    pub(crate) fn look_out(&mut self, replication_factors: &[u8], widest: Option<Scheme>) {
+    pub(crate) fn look_out(
+        &mut self,
+        replication_factors: &[u8],
+        widest: Option<Scheme>,
+        fill_limit_percent: u8,
+    ) {
         let free = by_node(self, |pool| pool.available_bytes);
         if free.is_empty() {
             return;
@@ -178,7 +192,12 @@ impl ClusterStatus {
         let lacks_only_spare_node = replication_factors.first() != Some(&1)
             && sizes.len() == usize::from(widest.map_or(0, Scheme::width).max(*most))
             && sizes.len() >= SURVIVING_NODES_MIN;
-        let obstacle = rebuild_obstacle(self, &sizes, replication_factors, widest);
+        let obstacle = rebuild_obstacle(
+            self,
+            &sizes,
+            (replication_factors, widest),
+            fill_limit_percent,
+        );
         let erasure = Scheme::ALL
             .iter()
             .filter_map(|it| SchemeSpace::of(*it, &free, &sizes))

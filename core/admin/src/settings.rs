@@ -17,6 +17,8 @@ const ATTEMPTS: u32 = 8;
 pub struct SettingValues {
     /// A node that has been down for so long is rebuilt elsewhere.
     pub rebuild_after_ms: u64,
+    /// A rebuild, a drain or a change of policy fills a pool no further than this.
+    pub rebuild_fill_limit_percent: u8,
     /// The limit on each node's background work; `None` for none.
     pub background_bytes_per_second: Option<u64>,
     /// Whether containers move to even out the pools.
@@ -51,6 +53,7 @@ impl SettingValues {
             tier_cold_after_ms: tiers.cold_after_ms,
             tier_flash_limit_percent: tiers.flash_limit_percent,
             rebuild_after_ms: settings.rebuild_after_ms,
+            rebuild_fill_limit_percent: settings.fill_limit_percent(),
             background_bytes_per_second: settings.background_bytes_per_second,
             rebalance: settings.rebalance,
             trash_time_ms: settings.trash_time_ms(),

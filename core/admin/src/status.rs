@@ -422,7 +422,12 @@ impl From<HealthReport> for ClusterStatus {
             status.outlook.disk_coding = coded.collect();
         }
         health::allow_for_tiering(&mut status.pools, report.demotable_bytes());
-        status.look_out(&report.cluster.replication_factors, report.widest_scheme());
+        let fill_limit = report.state.settings.settings.fill_limit_percent();
+        status.look_out(
+            &report.cluster.replication_factors,
+            report.widest_scheme(),
+            fill_limit,
+        );
         crate::conditions::apply(&report.conditions(), &mut status);
         (status.health, status.warnings) = health::assess(&report, &status);
         status

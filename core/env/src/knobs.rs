@@ -207,6 +207,10 @@ knobs! {
     CodedWriteBytes = ("coded-write-bytes", 512),
     /// Milliseconds that a shared holder is alone before it asks for an exclusive attachment.
     AloneMs = ("alone-ms", 100),
+    /// Changes of the list of disks that the root keeps.
+    ListChanges = ("list-changes", 1),
+    /// Buckets, or shares, from which a node passes further ones on.
+    HeldDisks = ("held-disks", 1),
 }
 
 #[cfg(feature = "mutants")]

@@ -19,6 +19,7 @@ mod drain;
 pub mod duration;
 mod env;
 mod events;
+mod gate;
 mod host_tls;
 mod ids;
 mod key_service;
@@ -43,7 +44,9 @@ pub use backoff::Backoff;
 pub use certificate::{
     Authentication, CertificateInfo, CertificateSubject, ClientRole, Denial, SuspendedCertificates,
 };
-pub use client_memory::{Account, ClientMemory, ClientMemoryUsage, Direction, Grant};
+pub use client_memory::{
+    Account, ClientMemory, ClientMemoryUsage, Direction, Expansion, Grant, NoMemory,
+};
 pub use clock::{Clock, Instant, WallTime};
 pub use cluster_time::{ClockReading, ClusterTime};
 pub use detachable::Detachable;
@@ -51,6 +54,7 @@ pub use disk::{BlockingFile, DIRECT_ALIGNMENT, Disk, DiskError, File, OpenMode, 
 pub use drain::{Drain, InFlight};
 pub use env::{Elapsed, Env, EnvParts};
 pub use events::{Escaped, Events, Field, Level};
+pub use gate::{Gate, GateFull, GateLimits, RunningRequest, Slot};
 pub use host_tls::{
     HOST_NAME_BYTES_MAX, HostCertificate, HostProtocol, HostSecurity, HostTls, RefusedCertificate,
 };

@@ -157,6 +157,17 @@ pub struct Stream {
     pub peer_address: String,
 }
 
+impl Stream {
+    /// The peer's IP address: IPv4 even if a dual-stack socket reported it, and unspecified if it has none.
+    #[must_use]
+    pub fn peer_ip(&self) -> std::net::IpAddr {
+        let address = self.peer_address.parse::<std::net::SocketAddr>();
+        address.map_or(std::net::Ipv4Addr::UNSPECIFIED.into(), |address| {
+            address.ip().to_canonical()
+        })
+    }
+}
+
 /// The receiving half of a stream. Dropping it while the writer lives keeps the stream open.
 pub trait StreamReader: Send {
     /// Up to `maximum` bytes as they arrive; empty when the peer ended the stream in order.

@@ -6,7 +6,7 @@
 //! when every unit has its digest; only what a shard calls collected or retired is deleted.
 //!
 //! Layout: `member`, `write`, `feed`, `repair_queue`, `ranges`, `budget`, `throttle`, `sources`,
-//! `recent_writes`, `scrub_job` and `verify` are pure cores; `local`, `coordinate`, `service`, `pull`,
+//! `claims`, `recent_writes`, `scrub_job` and `verify` are pure cores; `local`, `coordinate`, `service`, `pull`,
 //! `catch_up`, `excerpts`, `fetch`, `background`, `repair`, `salvage`, `seal`, `sweep`, `scrub` and `scrub_now` are drivers over the
 //! `ports`; `adapters` binds the ports to the disk, RPC and the shards.
 //!
@@ -16,6 +16,7 @@ mod adapters;
 mod background;
 mod budget;
 mod catch_up;
+mod claims;
 mod config;
 mod context;
 mod coordinate;

@@ -93,6 +93,8 @@ pub trait BlobStore: Send + Sync {
     }
     /// Its room.
     fn usage(&self) -> StoreUsage;
+    /// What takes its pool's space.
+    fn space(&self) -> hedgerow_protocol::PoolSpace;
     /// Completes when the store has stopped, with the reason.
     fn stopped(&self) -> BoxFuture<'static, StoreFault>;
     /// The header of a blob that is held, perhaps in a damaged copy. It may block on the disk, unless

@@ -6,19 +6,22 @@
 //! Does not: decode (the adapter does), or judge.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{BlobName, ContainerId, Detachable, Instant, PlacementEpoch, StoreId, event};
+use hedgerow_env::{
+    BlobName, ContainerId, Detachable, GroupId, Instant, PlacementEpoch, StoreId, event,
+};
 use hedgerow_protocol::{
     BLOB_BYTES_MAX, BlobHeader, BlobToRead, BlobToStore, Digest, FETCH_NAMES_MAX, GrainMask,
-    HBlockRefusal, HBlockReply, HBlockRequest, NAMES_MAX, READ_BLOBS_MAX, STORE_BLOBS_MAX,
-    UNIT_BYTES_MAX,
+    HBlockRefusal, HBlockReply, HBlockRequest, NAMES_MAX, PoolFill, READ_BLOBS_MAX,
+    STORE_BLOBS_MAX, UNIT_BYTES_MAX,
 };
 
+use crate::claims::Claims;
 use crate::context::Context;
 use crate::coordinate::{self, Write};
 use crate::excerpts::Excerpts;
@@ -35,6 +38,7 @@ pub(crate) struct Front {
     pub(crate) context: Arc<Context>,
     locals: RwLock<BTreeMap<StoreId, Arc<LocalStore>>>,
     excerpts: Excerpts,
+    claims: Mutex<Claims>,
 }
 
 type Answer = Result<(HBlockReply, Bytes), HBlockRefusal>;
@@ -44,6 +48,7 @@ impl Front {
         Self {
             locals: RwLock::default(),
             excerpts: Excerpts::new(context.env.tuning()),
+            claims: Mutex::new(Claims::new(context.env.now())),
             context,
         }
     }
@@ -71,16 +76,16 @@ impl Front {
         payload: Bytes,
         deadline: Instant,
     ) -> (HBlockReply, Bytes) {
-        let answered = self.dispatch(request, payload, deadline).await;
+        let answered = match self.context.is_stopping() {
+            true => Err(HBlockRefusal::Busy {
+                reason: "stopping".to_owned(),
+            }),
+            false => self.dispatch(request, payload, deadline).await,
+        };
         answered.unwrap_or_else(|refusal| (HBlockReply::Refused(refusal), Bytes::new()))
     }
 
     async fn dispatch(&self, request: HBlockRequest, payload: Bytes, by: Instant) -> Answer {
-        if self.context.is_stopping() {
-            return Err(HBlockRefusal::Busy {
-                reason: "stopping".to_owned(),
-            });
-        }
         let _client = is_for_a_client(&request)
             .then(|| (self.context.background).client_request(moved_bytes(&request, &payload)));
         match request {
@@ -136,11 +141,32 @@ impl Front {
             } => self.fetch_many(store, &names, urgent, by).await,
             HBlockRequest::Suspect { store, name } => self.suspect(store, name).await,
             HBlockRequest::Seal(seal) => self.seal(seal).await,
-            HBlockRequest::Hint { group, store } => {
-                self.local(store)?.hint(group);
-                done()
-            }
+            HBlockRequest::Hint { group, store } => self.hint(store, group),
+            HBlockRequest::Claim {
+                group,
+                store,
+                bytes,
+            } => self.claim(store, group, bytes),
         }
+    }
+
+    fn hint(&self, store: StoreId, group: GroupId) -> Answer {
+        self.local(store)?.hint(group);
+        done()
+    }
+
+    fn claim(&self, store: StoreId, group: GroupId, bytes: u64) -> Answer {
+        let space = self.local(store)?.store().space();
+        let mut claims = self.claims.lock().expect("no panic under this lock");
+        let others = claims.claim(self.context.env.now(), (store, group), bytes);
+        let others = others.ok_or_else(|| HBlockRefusal::Busy {
+            reason: "waiting for the shards to repeat their claims".to_owned(),
+        })?;
+        let fill = PoolFill {
+            size_bytes: space.used_bytes() + space.available_bytes,
+            taken_bytes: space.used_bytes().saturating_add(others),
+        };
+        Ok((HBlockReply::Fill(fill), Bytes::new()))
     }
 
     async fn write(&self, store: StoreId, write: Write, deadline: Instant) -> Answer {

@@ -223,6 +223,15 @@ impl BlobStore for StoreHandle {
         }
     }
 
+    fn space(&self) -> hedgerow_protocol::PoolSpace {
+        let usage = self.usage();
+        hedgerow_protocol::PoolSpace {
+            live_bytes: usage.used_bytes,
+            available_bytes: usage.capacity_bytes - usage.used_bytes,
+            ..Default::default()
+        }
+    }
+
     fn stopped(&self) -> BoxFuture<'static, StoreFault> {
         let store = Arc::clone(&self.0);
         Box::pin(async move {

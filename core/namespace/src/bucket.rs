@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hedgerow_protocol::{
     Attributes, BucketConfig, BucketEntry, BucketUsage, CompleteUpload, DeleteObject, Deletion,
-    EventOrigin, EventQueueStatus, ListRange, Listing, ObjectAction, ObjectChange, ObjectError,
-    ObjectHead, ObjectPart, ObjectRange, ObjectReply, PartsOf, Precondition, PutObject, PutPart,
-    Stamp, TransferId, UpdateObject, Upload, VersionChoice,
+    EventOrigin, EventQueueStatus, ListRange, Listing, OBJECT_PIECE_BYTES, ObjectAction,
+    ObjectChange, ObjectError, ObjectHead, ObjectPart, ObjectRange, ObjectReply, PartsOf,
+    Precondition, PutObject, PutPart, Stamp, TransferId, UpdateObject, Upload, VersionChoice,
 };
 
 use crate::events;
@@ -16,6 +16,8 @@ use crate::{Download, ObjectStore, Staged, Staging};
 
 /// How often a read-modify-write is begun again because somebody else was quicker.
 const CONFLICTS_MAX: usize = 16;
+/// A limit has to allow this many pieces a second for each further one that a transfer has in flight.
+const PIECES_PER_SECOND_MIN: u64 = 16;
 
 /// Sends an action, and takes what it expects from the reply.
 macro_rules! ask {
@@ -42,6 +44,7 @@ pub struct Bucket {
     config: Arc<BucketConfig>,
     origin: Option<Arc<EventOrigin>>,
     is_pinned: bool,
+    has_begun: bool,
 }
 
 impl Bucket {
@@ -56,6 +59,7 @@ impl Bucket {
             config,
             origin: None,
             is_pinned: false,
+            has_begun: false,
         }
     }
 
@@ -113,7 +117,26 @@ impl Bucket {
         action: ObjectAction,
         data: Bytes,
     ) -> hedgerow_env::BoxFuture<'static, Result<(ObjectReply, Bytes), ObjectError>> {
-        self.store.call(&self.entry, action, data)
+        self.store.call(&self.entry, (action, data), self.has_begun)
+    }
+
+    /// For the rest of a transfer, which a speed limit must not refuse.
+    pub(crate) const fn begun(mut self) -> Self {
+        self.has_begun = true;
+        self
+    }
+
+    /// Memory for one more piece in flight, of a transfer that has `pieces`; `None` if it is scarce.
+    /// Under a low speed limit further pieces would only lengthen the queue.
+    pub(crate) fn spare_piece(&self, pieces: usize) -> Option<hedgerow_env::Grant> {
+        let (memory, piece) = (self.store.env().client_memory(), OBJECT_PIECE_BYTES as u64);
+        let Some(limits) = self.entry.disk.speed_limits() else {
+            let host = self.store.scope().host.as_ref();
+            return (!host.is_some_and(|it| it.is_slowed())).then(|| memory.spare(piece))?;
+        };
+        let needed = pieces as u64 * piece * PIECES_PER_SECOND_MIN;
+        let is_fast = limits.bytes_per_second.is_none_or(|rate| rate >= needed);
+        is_fast.then(|| memory.spare_limited(piece))?
     }
 
     /// Ends a stage or a reader in the background. If that fails, the holder's time limit does.

@@ -153,8 +153,7 @@ impl Download {
         while self.reading.len() < PIECES_AHEAD && self.requested < self.range.end {
             let (offset, piece) = (self.requested, OBJECT_PIECE_BYTES as u64);
             let is_due = self.reading.is_empty() && self.first.is_empty();
-            let memory = self.bucket.store().env().client_memory();
-            let spare = (!is_due).then(|| memory.spare(piece));
+            let spare = (!is_due).then(|| self.bucket.spare_piece(self.reading.len().max(1)));
             if matches!(spare, Some(None)) {
                 return;
             }
@@ -181,7 +180,8 @@ impl Download {
         Box::pin(async move {
             let version = VersionChoice::Exactly(self.head.stamp);
             let rest = ObjectRange::Between(self.returned, self.range.end);
-            let mut again = Self::open(self.bucket.clone(), &self.head.key, version, rest).await?;
+            let mut again =
+                Self::open(self.bucket.clone().begun(), &self.head.key, version, rest).await?;
             self.reader = again.reader.take();
             self.requested = again.requested;
             self.reading.clear();

@@ -7,6 +7,7 @@
 //! bucket's copies inherit.
 
 mod bucket;
+mod bucket_list;
 mod damage;
 mod download;
 pub mod events;
@@ -23,6 +24,7 @@ mod store;
 mod upload;
 
 pub use bucket::Bucket;
+pub use bucket_list::BucketRange;
 pub use damage::NameSearch;
 pub use download::Download;
 pub use format::audit::{Audit, audit};
@@ -31,5 +33,6 @@ pub use held::{HeadCaches, HeldBucket, Ledger};
 pub use revocation::OWNER_CACHE_TIME;
 pub use service::{Account, ObjectService};
 pub use settings::{LIFECYCLE, SetPolicyError};
+pub use store::CALL_BYTES;
 pub use store::ObjectStore;
 pub use upload::{Staged, Staging};

@@ -58,6 +58,22 @@ pub trait ObjectService: Send + Sync {
     /// All buckets of a tenant, by name.
     fn buckets(&self, tenant: TenantId) -> Answer<Vec<BucketEntry>>;
 
+    /// The first `limit` of them after the name `after`, and whether there are more.
+    fn bucket_page(
+        &self,
+        tenant: TenantId,
+        (after, limit): (&str, u32),
+    ) -> Answer<(Vec<BucketEntry>, bool)> {
+        let (listing, after) = (self.buckets(tenant), after.to_owned());
+        Box::pin(async move {
+            let mut buckets = listing.await?;
+            buckets.retain(|bucket| bucket.disk.record.name > after);
+            let has_more = buckets.len() > limit as usize;
+            buckets.truncate(limit as usize);
+            Ok((buckets, has_more))
+        })
+    }
+
     /// The name of the bucket that is a tenant's Swift container, by [`swift_containers`]. The
     /// answer is never cached, and costs more than [`ObjectService::find`].
     fn container_bucket(&self, tenant: TenantId, container: &str) -> Answer<Option<String>> {

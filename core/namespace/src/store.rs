@@ -1,23 +1,39 @@
 //! [`ObjectStore`]: the buckets of a cluster, for gateways.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use hedgerow_env::{BoxFuture, Env, Knob, VirtualDiskId};
+use futures_util::future::{Either, select};
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BoxFuture, Env, Expansion, Knob, VirtualDiskId};
 use hedgerow_iam::{Caller, CredentialError, key_of_session};
 use hedgerow_protocol::{
-    BucketConfig, BucketEntry, ObjectAction, ObjectError, ObjectReply, RequestTrace, encode,
+    BucketConfig, BucketEntry, ObjectAction, ObjectError, ObjectReply, RequestScope, encode,
     is_access_key_id,
 };
 
 use crate::{Bucket, ObjectService};
 
 /// Configurations that are remembered, so that holders need not send them with every request.
-const CONFIGS_MAX: usize = 1024;
+const CONFIGS_MAX: usize = 16_384;
 /// Together they take at most one part in so many of the node's memory.
 const CONFIGS_SHARE: u64 = 128;
+
+/// The memory of one small call to a holder: its futures and rows in the gateway, the holder and the proxy.
+pub const CALL_BYTES: u64 = 48 << 10;
+
+/// A step of a transfer that has begun is repeated for this long while its holder is busy: as long as
+/// the holder keeps a transfer that does not advance.
+const PATIENCE: Duration = Duration::from_secs(600);
+/// The pause before it is repeated.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
+
+/// A step that waits asks this often whether its bucket has got a speed limit.
+const LIMIT_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// Configurations with their sizes.
 #[derive(Default)]
@@ -28,7 +44,7 @@ struct Configs {
 
 impl Configs {
     fn insert(&mut self, disk: VirtualDiskId, config: Arc<BucketConfig>, bytes_max: u64) {
-        let bytes = encode(&*config).len() as u64;
+        let bytes = (size_of::<BucketConfig>() + encode(&*config).len()) as u64;
         self.bytes -= self.entries.remove(&disk).map_or(0, |(_, bytes)| bytes);
         while (self.entries.len() >= Knob::BucketConfigs.of(CONFIGS_MAX)
             || self.bytes + bytes > bytes_max)
@@ -43,7 +59,7 @@ impl Configs {
 
 /// The buckets of a cluster. Clones share one cache.
 #[derive(Clone)]
-pub struct ObjectStore(Arc<Inner>, RequestTrace);
+pub struct ObjectStore(Arc<Inner>, RequestScope);
 
 struct Inner {
     env: Env,
@@ -62,22 +78,110 @@ impl ObjectStore {
             configs: Mutex::default(),
             handing_over: tokio::sync::Mutex::default(),
         };
-        Self(Arc::new(inner), RequestTrace::default())
+        Self(Arc::new(inner), RequestScope::default())
     }
 
-    /// The same buckets for one client's request, whose waits for them count in `trace`.
+    /// The same buckets for one client's request.
     #[must_use]
-    pub fn traced(&self, trace: &RequestTrace) -> Self {
-        Self(Arc::clone(&self.0), trace.clone())
+    pub fn within(&self, scope: &RequestScope) -> Self {
+        Self(Arc::clone(&self.0), scope.clone())
     }
 
+    /// The request that it works for.
+    #[must_use]
+    pub fn scope(&self) -> &RequestScope {
+        &self.1
+    }
+
+    /// Memory for what that request turns out to need.
+    #[must_use]
+    pub fn expansion(&self) -> Expansion {
+        self.env().client_memory().expansion()
+    }
+
+    /// Has the holder serve `action`. A speed limit refuses a request only before it has begun to
+    /// transfer, which `has_begun` says where neither the action nor the client's request shows it.
     pub(crate) fn call(
         &self,
-        bucket: &BucketEntry,
-        action: ObjectAction,
-        data: Bytes,
+        bucket: &Arc<BucketEntry>,
+        (action, data): (ObjectAction, Bytes),
+        has_begun: bool,
     ) -> BoxFuture<'static, Result<(ObjectReply, Bytes), ObjectError>> {
-        self.service().call_traced(bucket, action, data, &self.1)
+        let RequestScope { trace, host } = &self.1;
+        let has_responded = host.as_ref().is_some_and(|host| host.has_responded());
+        if has_begun || has_responded || action.continues_transfer() {
+            return Box::pin(
+                self.clone()
+                    .call_patiently(Arc::clone(bucket), action, data),
+            );
+        }
+        let call = self.service().call_traced(bucket, action, data, trace);
+        let Some(host) = host
+            .as_ref()
+            .filter(|_| bucket.disk.speed_limits().is_some())
+        else {
+            return call;
+        };
+        let entering = Arc::clone(host).enter_limited(bucket.disk.record.disk);
+        Box::pin(async move {
+            match entering.await {
+                true => call.await,
+                false => Err(ObjectError::Busy),
+            }
+        })
+    }
+
+    async fn call_patiently(
+        self,
+        bucket: Arc<BucketEntry>,
+        action: ObjectAction,
+        mut data: Bytes,
+    ) -> Result<(ObjectReply, Bytes), ObjectError> {
+        let (env, trace) = (self.env(), &self.1.trace);
+        if matches!(action, ObjectAction::Open { .. }) {
+            data = Bytes::from_static(ObjectAction::CONTINUES);
+        }
+        let mut limited = pin!(self.await_limit(&bucket).fuse());
+        let bucket = (limited.as_mut().now_or_never()).unwrap_or_else(|| Arc::clone(&bucket));
+        let calling = pin!(async {
+            let give_up = env.now() + PATIENCE;
+            loop {
+                let call =
+                    (self.service()).call_traced(&bucket, action.clone(), data.clone(), trace);
+                match call.await {
+                    Err(ObjectError::Busy)
+                        if env.now() < give_up && !active(Mutant::LimitCutsTransfer) => {}
+                    served => return served,
+                }
+                env.sleep(BUSY_PAUSE).await;
+            }
+        });
+        match select(calling, limited).await {
+            Either::Left((served, _)) => served,
+            Either::Right((_, calling)) => calling.await,
+        }
+    }
+
+    /// Returns the bucket's entry once it has a speed limit, which it may get during a transfer, and
+    /// tells the request's server of that.
+    async fn await_limit(&self, bucket: &Arc<BucketEntry>) -> Arc<BucketEntry> {
+        let Some(host) = &self.1.host else {
+            return std::future::pending().await;
+        };
+        let (record, mut latest) = (&bucket.disk.record, Arc::clone(bucket));
+        while latest.disk.speed_limits().is_none() {
+            match self.service().find(&record.name, false).await {
+                Ok(found)
+                    if found.disk.record.disk == record.disk
+                        && found.disk.speed_limits().is_some() =>
+                {
+                    latest = found
+                }
+                _ => self.env().sleep(LIMIT_CHECK_PERIOD).await,
+            }
+        }
+        host.note_limit();
+        latest
     }
 
     /// The node's environment.
@@ -174,7 +278,7 @@ impl ObjectStore {
                 .map(|one| Arc::clone(&one.0));
             let known = cached.as_ref().map(|config| config.revision);
             let action = ObjectAction::Describe { known };
-            let (reply, _) = self.call(&entry, action, Bytes::new()).await?;
+            let (reply, _) = self.call(&entry, (action, Bytes::new()), false).await?;
             let config = match (reply, cached) {
                 (ObjectReply::Config(None), Some(cached)) => cached,
                 (ObjectReply::Config(Some(config)), _) => {

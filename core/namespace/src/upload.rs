@@ -172,7 +172,7 @@ impl Staging {
             let write = bucket.call(ObjectAction::Write { stage, piece }, data);
             // A task, so that it goes on while the caller waits for its client.
             let (env, (done, written)) = (bucket.store().env(), oneshot::channel());
-            let spare = env.client_memory().spare(OBJECT_PIECE_BYTES as u64);
+            let spare = bucket.spare_piece(self.writing.len() + 1);
             let has_spare = spare.is_some();
             env.spawn("object-write", async move {
                 let _unless_abandoned = done.send(write.await.map(drop));

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, Instant, Phase};
 use hedgerow_net::{Caller, Directory, GroupClient, Message, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    ClockReport, DiskRecord, Encryption, Expectation, Export, FEATURE_LEVEL, NodeRecord, NodeReply,
-    NodeRequest, PoolChange, PoolReport, PoolScrub, RecoveryAnswer, RecoveryCall, Roles,
+    ClockReport, DiskRecord, Encryption, Expectation, Export, FEATURE_LEVEL, HeldKind, NodeRecord,
+    NodeReply, NodeRequest, PoolChange, PoolReport, PoolScrub, RecoveryAnswer, RecoveryCall, Roles,
     ScrubAction, SecretsKeyReply, SecretsKeyRequest, SecurityReport, ShardTable, decode, encode,
     protocol_version_of,
 };
@@ -103,6 +103,7 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
             | NodeRequest::Drives
             | NodeRequest::Replicas
             | NodeRequest::RefusedHosts
+            | NodeRequest::Room(_)
             | NodeRequest::Recovery(_)
             | NodeRequest::ChangePool { .. }
             | NodeRequest::ChangeExpectedPool { .. }
@@ -175,9 +176,18 @@ impl NodeService {
             NodeRequest::ObjectEndpoints => NodeReply::ObjectEndpoints(self.object_endpoints()),
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
             NodeRequest::RefusedHosts => self.refused_hosts().await,
+            NodeRequest::Room(kind) => NodeReply::Room(self.room(kind)),
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
             NodeRequest::ProbeTarget { target, step } => self.probe(*target, step).await,
             NodeRequest::Recovery(call) => Box::pin(self.recovery(*call)).await,
+        }
+    }
+
+    fn room(&self, kind: HeldKind) -> u32 {
+        match kind {
+            _ if self.conditions.lacks_master_key() => 0,
+            HeldKind::Buckets => self.running.proxy().map_or(0, |_| self.objects.room()),
+            HeldKind::Shares => self.running.shares().map_or(0, |shares| shares.room()),
         }
     }
 

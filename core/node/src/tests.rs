@@ -48,6 +48,7 @@ mod objects;
 mod paths;
 mod peers;
 mod pools;
+mod pressure;
 mod proofs;
 mod reach;
 mod records;

@@ -49,7 +49,7 @@ use watch_reports::WatchReports;
 pub use corrupt::CorruptionReports;
 pub(crate) use freed::Freed;
 pub(crate) use policies::PolicyCache;
-pub(crate) use reports::{Indexes, ReportDesk};
+pub(crate) use reports::{ReportDesk, Wanted};
 
 /// Finds the replica of a group that runs on this node.
 pub trait Replicas: Send + Sync {
@@ -463,7 +463,11 @@ impl Asked<'_> {
             ShardRequest::Replication {
                 topology_index,
                 state_index,
-            } => self.replication(topology_index, state_index).await,
+            } => self.replication((topology_index, state_index), None).await,
+            ShardRequest::ReplicationOf(view, disks) => {
+                self.replication((view.topology, view.state), Some(disks))
+                    .await
+            }
             ShardRequest::Coding(CodingQuery::Jobs { after }) => {
                 Box::pin(self.coding_jobs(after)).await
             }
@@ -544,6 +548,7 @@ fn ask_shard(view: &dyn View, index: u64, request: ShardRequest) -> Result<Shard
         | ShardRequest::EnsurePlaced { .. }
         | ShardRequest::Substitute { .. }
         | ShardRequest::Replication { .. }
+        | ShardRequest::ReplicationOf(..)
         | ShardRequest::Heat(_)
         | ShardRequest::Pull { .. } => unreachable!("answered before"),
     }

@@ -278,6 +278,14 @@ pub struct QosLimits {
     pub bytes_per_second: Option<u64>,
 }
 
+impl crate::DiskEntry {
+    /// Its speed limits; `None` if it has none.
+    #[must_use]
+    pub fn speed_limits(&self) -> Option<QosLimits> {
+        Some(self.access_rules().ok()?.qos).filter(|limits| *limits != QosLimits::default())
+    }
+}
+
 impl QosLimits {
     /// Checks both limits.
     ///

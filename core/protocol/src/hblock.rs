@@ -175,6 +175,27 @@ pub enum HBlockRequest {
         /// 1 to [`READ_BLOBS_MAX`] blobs.
         blobs: Vec<BlobToRead>,
     },
+    /// A shard's leader replaces its claim on a store's room. Answered [`HBlockReply::Fill`], or *busy*
+    /// just after the node's start.
+    Claim {
+        /// The shard.
+        group: GroupId,
+        /// The store.
+        store: StoreId,
+        /// What the store has yet to copy for the shard, with the moves that the shard wants to begin.
+        bytes: u64,
+    },
+}
+
+impl HBlockRequest {
+    /// The lowest supported protocol version that can decode this request.
+    #[must_use]
+    pub const fn since_version(&self) -> u16 {
+        match self {
+            Self::Claim { .. } => 28,
+            _ => crate::OLDEST_PROTOCOL_VERSION,
+        }
+    }
 }
 
 /// The answer of an HBlock.
@@ -208,6 +229,8 @@ pub enum HBlockReply {
     /// The units of the first blobs that were asked for, at least of one; `None` for a blob that could not
     /// be read. Their stored bytes follow one another in the payload.
     UnitsOfMany(Vec<Option<Vec<UnitRecord>>>),
+    /// To [`HBlockRequest::Claim`].
+    Fill(crate::PoolFill),
 }
 
 /// Why an HBlock refused; nothing was changed by the refused request at this member.

@@ -83,6 +83,7 @@ impl ReplicationReport {
                 sum.add_leftover_bytes(part.leftover_bytes());
                 sum.add_shared(part.shared());
                 sum.add_lost_bytes(part.lost_bytes());
+                sum.add_waiting_for_room(part.waiting_for_room_bytes());
                 sum.blocked_reason = sum.blocked_reason.take().or(part.blocked_reason);
             },
         );

@@ -265,7 +265,10 @@ impl GroupBody {
     pub fn since_version(&self) -> u16 {
         match self {
             Self::Root(RootRequest::Query(RootQuery::Trash(_)))
-            | Self::Shard(ShardRequest::StoreCopies(..)) => 28,
+            | Self::Root(RootRequest::Query(RootQuery::Tenancy(
+                crate::TenancyQuery::ChangesSince(_),
+            )))
+            | Self::Shard(ShardRequest::StoreCopies(..) | ShardRequest::ReplicationOf(..)) => 28,
             Self::Shard(ShardRequest::Damage(query))
                 if matches!(**query, DamageQuery::Zeroed(_) | DamageQuery::Readers(_)) =>
             {

@@ -125,6 +125,17 @@ pub enum NodeRequest {
         /// What the pool must be.
         expected: crate::Expectation,
     },
+    /// How many more of these it can hold. Since protocol version 28.
+    Room(HeldKind),
+}
+
+/// What a node attaches for all nodes' clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HeldKind {
+    /// Buckets.
+    Buckets,
+    /// Shares.
+    Shares,
 }
 
 impl NodeRequest {
@@ -132,7 +143,7 @@ impl NodeRequest {
     #[must_use]
     pub const fn since_version(&self) -> u16 {
         match self {
-            Self::RefusedHosts | Self::ChangeExpectedPool { .. } => 28,
+            Self::RefusedHosts | Self::ChangeExpectedPool { .. } | Self::Room(_) => 28,
             _ => crate::OLDEST_PROTOCOL_VERSION,
         }
     }
@@ -246,6 +257,8 @@ pub enum NodeReply {
     },
     /// To `RefusedHosts`.
     RefusedHosts(Vec<crate::RefusedHost>),
+    /// To `Room`.
+    Room(u32),
 }
 
 envelope! {

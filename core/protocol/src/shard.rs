@@ -649,6 +649,9 @@ pub enum ShardRequest {
     Coding(crate::CodingQuery),
     /// As `Copies`, for each store instead of each node. Since protocol version 28.
     StoreCopies(FamilyId, VirtualDiskId, Option<ContainerIndex>),
+    /// As `Replication` by a view at least this new, for these disks; the report may have others too,
+    /// and its stores and activities are not complete. Since protocol version 28.
+    ReplicationOf(crate::ViewIndex, Vec<(FamilyId, VirtualDiskId)>),
 }
 
 /// The reply of a shard.

@@ -110,6 +110,9 @@ pub enum TenancyQuery {
     /// As [`crate::RootQuery::Entries`] for all disks, unless the list is still of this revision.
     /// Answered [`TenancyAnswer::Page`] or [`TenancyAnswer::Unchanged`].
     EntriesUnless(u64),
+    /// As [`TenancyQuery::EntriesUnless`], and answered [`TenancyAnswer::Changes`] if the root still
+    /// knows those since that revision. Since protocol version 28.
+    ChangesSince(u64),
 }
 
 /// The root's answer to a [`TenancyQuery`].
@@ -135,6 +138,13 @@ pub enum TenancyAnswer {
     },
     /// The list of disks is as the asker has it.
     Unchanged,
+    /// What has changed in the list of disks.
+    Changes {
+        /// The names whose entries are new, changed or gone.
+        names: Vec<String>,
+        /// Those of them that exist, with all that the list says of the cluster.
+        entries: DiskEntries,
+    },
 }
 
 /// A change to a setting that can be unset.

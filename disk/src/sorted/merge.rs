@@ -9,10 +9,9 @@ use std::sync::Arc;
 
 use hedgerow_env::mutants::{Mutant, active};
 
-use super::block::Decoded;
 use super::device::Device;
 use super::snapshot::{Run, run_bytes};
-use super::table::Table;
+use super::table::{Rows, Table};
 use super::writer::{RunWriter, Sizes};
 use crate::FileError;
 
@@ -81,21 +80,22 @@ pub(super) fn step(
     range.end += usize::from(is_small(range.end));
     let mut merging = Merging {
         newer: table.rows()?,
-        next: 0,
+        has_advanced: false,
         output: RunWriter::new(device, sizes, is_oldest),
     };
     let (mut end, mut rewritten_bytes) = (range.start, 0);
-    while end < range.end && (rewritten_bytes < sizes.step_bytes() || merging.next == 0) {
+    while end < range.end && (rewritten_bytes < sizes.step_bytes() || !merging.has_advanced) {
         rewritten_bytes += merging.add_table(&lower[end], sizes)?;
         end += 1;
     }
     // What the step has not reached stays in the upper run.
     let (mut rest, is_complete) = (RunWriter::new(device, sizes, false), end == range.end);
-    for at in merging.next..merging.newer.len() {
+    while let Some(row) = merging.newer.peek() {
         match is_complete {
-            true => merging.output.add(merging.newer.row(at))?,
-            false => rest.add(merging.newer.row(at))?,
+            true => merging.output.add(row)?,
+            false => rest.add(row)?,
         }
+        merging.newer.advance()?;
     }
     lower.splice(range.start..end, merging.output.flush()?.iter().cloned());
     upper.splice(job.table..job.table, rest.flush()?.iter().cloned());
@@ -103,25 +103,33 @@ pub(super) fn step(
 }
 
 /// A step under way.
-struct Merging {
-    newer: Decoded,
-    /// The first of `newer` that is not in the output yet.
-    next: usize,
+struct Merging<'a> {
+    /// Those that are not in the output yet.
+    newer: Rows<'a>,
+    /// Whether any of them is.
+    has_advanced: bool,
     output: RunWriter,
 }
 
-impl Merging {
+impl Merging<'_> {
     /// The key of the next newer row.
     fn peek(&self) -> Option<&[u8]> {
-        (self.next < self.newer.len()).then(|| self.newer.row(self.next).0)
+        self.newer.peek().map(|row| row.0)
+    }
+
+    /// Writes the next newer row, if its key `is_due`. Returns whether it did.
+    fn add_newer(&mut self, is_due: impl Fn(&[u8]) -> bool) -> Result<bool, FileError> {
+        let Some(row) = self.newer.peek().filter(|row| is_due(row.0)) else {
+            return Ok(false);
+        };
+        self.output.add(row)?;
+        self.has_advanced = true;
+        self.newer.advance().map(|()| true)
     }
 
     /// Writes the newer rows below `key`.
     fn add_below(&mut self, key: &[u8]) -> Result<(), FileError> {
-        while self.peek().is_some_and(|next| next < key) {
-            self.output.add(self.newer.row(self.next))?;
-            self.next += 1;
-        }
+        while self.add_newer(|next| next < key)? {}
         Ok(())
     }
 
@@ -133,15 +141,13 @@ impl Merging {
             self.output.keep(table)?;
             return Ok(0);
         }
-        let older = table.rows()?;
-        for at in 0..older.len() {
-            let mut row = older.row(at);
+        let mut older = table.rows()?;
+        while let Some(row) = older.peek() {
             self.add_below(row.0)?;
-            if self.peek() == Some(row.0) {
-                row = self.newer.row(self.next);
-                self.next += 1;
+            if !self.add_newer(|next| next == row.0)? {
+                self.output.add(row)?;
             }
-            self.output.add(row)?;
+            older.advance()?;
         }
         Ok(table.bytes())
     }

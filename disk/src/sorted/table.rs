@@ -10,7 +10,7 @@ use std::sync::Arc;
 use hedgerow_env::mutants::{Mutant, active};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::block::{Block, Decoded, number_at, partition};
+use super::block::{Block, Change, Decoded, number_at, partition};
 use super::device::{Allocation, Device, READ_ATTEMPTS, Read, locked};
 use crate::codec::{narrow, wide};
 use crate::{FileError, Finding};
@@ -268,25 +268,64 @@ impl Table {
     }
 
     /// All rows, from one read that bypasses the cache.
-    pub(super) fn rows(&self) -> Result<Decoded, FileError> {
-        let (index, mut rows) = (self.index()?, Decoded::default());
-        let all = self.pages.read(0..self.summary.index_offset)?;
-        for number in 0..index.blocks {
-            let range = self.sound(index.range(number, 4))?;
+    pub(super) fn rows(&self) -> Result<Rows<'_>, FileError> {
+        let mut rows = Rows {
+            table: self,
+            encoded: self.pages.read(0..self.summary.index_offset)?,
+            next_block: 0,
+            block: Decoded::default(),
+            next_row: 0,
+        };
+        rows.decode_block()?;
+        Ok(rows)
+    }
+}
+
+/// The rows of a table, in key order. Similar rows decode to many times their size, so only one block
+/// is decoded at a time.
+pub(super) struct Rows<'a> {
+    table: &'a Table,
+    encoded: Vec<u8>,
+    next_block: usize,
+    block: Decoded,
+    next_row: usize,
+}
+
+impl Rows<'_> {
+    /// The present row; `None` at the end.
+    pub(super) fn peek(&self) -> Option<Change<'_>> {
+        (self.next_row < self.block.len()).then(|| self.block.row(self.next_row))
+    }
+
+    pub(super) fn advance(&mut self) -> Result<(), FileError> {
+        self.next_row += 1;
+        match self.next_row < self.block.len() {
+            true => Ok(()),
+            false => self.decode_block(),
+        }
+    }
+
+    fn decode_block(&mut self) -> Result<(), FileError> {
+        let (table, index) = (self.table, self.table.index()?);
+        self.block.clear();
+        self.next_row = 0;
+        while self.block.len() == 0 && self.next_block < index.blocks {
+            let range = table.sound(index.range(self.next_block, 4))?;
             let again;
-            let part = all.get(range.clone());
-            let bytes = match part.and_then(|part| self.verified(range.start, part)) {
+            let part = self.encoded.get(range.clone());
+            let bytes = match part.and_then(|part| table.verified(range.start, part)) {
                 Some(bytes) => bytes,
                 None => {
-                    again = self.read_part(range)?;
+                    again = table.read_part(range)?;
                     &again
                 }
             };
-            let block = self.sound(Block::parse(bytes))?;
+            let block = table.sound(Block::parse(bytes))?;
             for group in 0..block.groups() {
-                self.sound(block.group(group).and_then(|group| rows.add_group(group)))?;
+                table.sound(block.group(group).and_then(|it| self.block.add_group(it)))?;
             }
+            self.next_block += 1;
         }
-        Ok(rows)
+        Ok(())
     }
 }

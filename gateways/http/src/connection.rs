@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
-use hedgerow_env::{Env, Stream, event};
+use hedgerow_env::{Env, Slot, Stream, event};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -27,12 +27,12 @@ const DISCARD_BYTES: usize = 64 << 10;
 /// Serves `stream` until it ends or meets a limit. With `refusal`, its one request gets that.
 pub(crate) async fn run(
     server: &Arc<Shared>,
-    (stream, accounts): (Stream, Arc<Accounts>),
+    (stream, accounts, slot): (Stream, Arc<Accounts>, Slot),
     refusal: Option<Refusal>,
     serving: Serving,
 ) {
     let (source, watch) = (Source::of(&stream), Watch::new(&server.env));
-    let served = pin!(serve(server, (stream, &accounts), &watch, refusal));
+    let served = pin!(serve(server, (stream, &accounts, &slot), &watch, refusal));
     let (expired, evicted) = (
         pin!(watch.expired()),
         accounts.brief.evicted().map(|()| Wait::Memory),
@@ -60,7 +60,7 @@ pub(crate) async fn run(
 /// Returns the connection, closed for writing, after its last response.
 async fn serve(
     server: &Arc<Shared>,
-    (stream, accounts): (Stream, &Arc<Accounts>),
+    (stream, accounts, slot): (Stream, &Arc<Accounts>, &Slot),
     watch: &Watch,
     refusal: Option<Refusal>,
 ) -> Option<Box<dyn Io>> {
@@ -84,7 +84,7 @@ async fn serve(
             source,
             Arc::clone(accounts),
         )
-        .run(request, refusal)
+        .run(request, refusal, slot)
     });
     let ended = {
         let mut connection = pin!(

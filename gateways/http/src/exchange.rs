@@ -9,26 +9,25 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
-use hedgerow_env::{InFlight, Instant};
-use hedgerow_protocol::{IoKind, IoStage, RequestTrace, RequestWait};
+use hedgerow_env::{InFlight, Instant, RunningRequest, Slot};
+use hedgerow_protocol::{IoKind, IoStage, RequestScope, RequestTrace, RequestWait};
 use http_body_util::{BodyExt as _, Empty, Full};
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 
 use crate::accept::Source;
-use crate::budget::{Accounts, Need, Reservation};
+use crate::budget::{Accounts, Need};
 use crate::limits::{
-    BUFFER_BYTES, DOCUMENT_BYTES, DOWNLOAD_BYTES, FIRST_PIECE_BYTES, MEMORY_TIMEOUT,
-    SMALL_BODY_BYTES, UPLOAD_BYTES,
+    BUFFER_BYTES, DOCUMENT_BYTES, DOWNLOAD_BYTES, FIRST_PIECE_BYTES, SMALL_BODY_BYTES, UPLOAD_BYTES,
 };
 use crate::metrics::Sample;
 use crate::pace::Activity;
 use crate::request_body::{Received, RequestBody};
+use crate::request_memory::RequestMemory;
 use crate::server::Shared;
 use crate::watched::Watch;
-use crate::{Body, BodyError, Client, Operation};
+use crate::{Body, BodyError, Client, Handler, Operation};
 
 /// For a request that no handler has named.
 const OTHER: Operation = Operation("other");
@@ -88,8 +87,9 @@ pub(crate) struct Exchange {
     sent_bytes: u64,
     accounts: Arc<Accounts>,
     /// Shared with the frames that wait to be written.
-    memory: Option<Arc<Reservation>>,
+    memory: Option<Arc<RequestMemory>>,
     in_flight: Option<InFlight>,
+    running: Option<RunningRequest>,
     trace: RequestTrace,
 }
 
@@ -113,6 +113,7 @@ impl Exchange {
             accounts,
             memory: None,
             in_flight: None,
+            running: None,
             trace: RequestTrace::default(),
         }
     }
@@ -120,16 +121,17 @@ impl Exchange {
     /// Answers `request`, with `refusal` if there is one.
     pub(crate) async fn run(
         mut self,
-        mut request: Request<Incoming>,
+        request: Request<Incoming>,
         mut refusal: Option<Refusal>,
+        slot: &Slot,
     ) -> Result<Response<ResponseBody>, Unanswered> {
+        self.running = Some(slot.request());
         if let Some(drain) = self.server.drain.get() {
             let is_admitted = self.in_flight.insert(drain.enter().await).is_admitted();
             refusal = refusal.or((!is_admitted).then_some(Refusal::HandingOver));
         }
         let (server, received) = (Arc::clone(&self.server), Arc::clone(&self.received));
         self.trace = server.handler.trace(kind_of(&request));
-        request.extensions_mut().insert(self.trace.clone());
         let trace = self.trace.clone();
         let request =
             request.map(|body| RequestBody::new(server, body, received, trace).boxed_unsync());
@@ -138,6 +140,10 @@ impl Exchange {
             None => self.handle(request).await.ok_or(Unanswered)?,
         };
         self.status = Some(response.status());
+        self.memory.iter().for_each(|it| it.note_response());
+        if shows_admission(&response) {
+            slot.prove();
+        }
         // The rest of the body is not awaited, so the client must not reuse the connection.
         if !self.received.is_complete.load(Relaxed) || self.has_costly_buffer() {
             let close = HeaderValue::from_static("close");
@@ -155,45 +161,58 @@ impl Exchange {
     fn has_costly_buffer(&self) -> bool {
         let memory = self.server.env.client_memory();
         self.received.bytes.load(Relaxed) > SMALL_BODY_BYTES
-            && memory.usage().connections * BUFFER_BYTES as u64 > memory.limit_bytes() / 4
+            && memory.connections() * BUFFER_BYTES as u64 > memory.limit_bytes() / 4
     }
 
-    async fn handle(&mut self, request: Request<Body>) -> Option<Response<Body>> {
-        if request.method() == Method::GET {
-            return self.download(request).await;
-        }
-        let need = need_of(&request, self.server.handler.may_buffer_body(&request));
-        let Some(memory) = self.reserve(need).await else {
-            return Some(Refusal::TooManyBodies.response());
+    async fn handle(&mut self, mut request: Request<Body>) -> Option<Response<Body>> {
+        let is_download = request.method() == Method::GET;
+        let (need, bytes_max) = match is_download {
+            true => (Need::Brief(FIRST_PIECE_BYTES), DOWNLOAD_BYTES),
+            false => {
+                let need = need_of(&request, &*self.server.handler);
+                (need, need.bytes())
+            }
         };
-        self.memory = Some(Arc::new(memory));
-        self.ask(request).await
+        let (node, own) = (
+            (&self.server, &self.accounts),
+            (&self.trace, &self.received),
+        );
+        let memory = RequestMemory::new(node, own, bytes_max);
+        if !memory.reserve(need).await {
+            return Some(Refusal::TooManyBodies.response());
+        }
+        self.memory = Some(Arc::clone(&memory));
+        request.extensions_mut().insert(RequestScope {
+            trace: self.trace.clone(),
+            host: Some(Arc::<RequestMemory>::clone(&memory)),
+        });
+        match is_download {
+            true => self.download(request, &memory).await,
+            false => self.ask(request).await,
+        }
     }
 
     /// The handler reads the first piece, and reads on only once the body is polled. A large response
     /// that has to wait for memory is dropped, and asked for again.
-    async fn download(&mut self, request: Request<Body>) -> Option<Response<Body>> {
-        let Some(mut first) = self.reserve(Need::Brief(FIRST_PIECE_BYTES)).await else {
-            return Some(Refusal::TooManyBodies.response());
-        };
+    async fn download(
+        &mut self,
+        request: Request<Body>,
+        memory: &RequestMemory,
+    ) -> Option<Response<Body>> {
         let (head, body) = request.into_parts();
         let response = self.ask(Request::from_parts(head.clone(), body)).await?;
         let length = response_length(&response).unwrap_or(u64::MAX);
         if length <= FIRST_PIECE_BYTES {
-            first.grant.shrink_to(length);
-            self.memory = Some(Arc::new(first));
+            memory.shrink_to(length);
             return Some(response);
         }
-        let need = Need::Stream(length.min(DOWNLOAD_BYTES));
-        if let Some(memory) = self.accounts.reserve(need).now_or_never() {
-            self.memory = Some(Arc::new(memory));
+        if memory.is_limited() || memory.try_reserve(Need::Stream(length.min(DOWNLOAD_BYTES))) {
             return Some(response);
         }
-        drop((response, first));
-        let Some(memory) = self.reserve(Need::Stream(DOWNLOAD_BYTES)).await else {
+        drop(response);
+        if !memory.reserve(Need::Stream(DOWNLOAD_BYTES)).await {
             return Some(Refusal::TooManyBodies.response());
-        };
-        self.memory = Some(Arc::new(memory));
+        }
         let body = Empty::new().map_err(|never| match never {}).boxed_unsync();
         self.ask(Request::from_parts(head, body)).await
     }
@@ -207,19 +226,6 @@ impl Exchange {
         let response = handler.handle(client, request).await?;
         self.operation = response.extensions().get().copied().unwrap_or(OTHER);
         Some(response)
-    }
-
-    /// `None` if the wait for memory took too long.
-    async fn reserve(&self, need: Need) -> Option<Reservation> {
-        let mut reserving = std::pin::pin!(self.accounts.reserve(need));
-        if let Some(memory) = reserving.as_mut().now_or_never() {
-            return Some(memory);
-        }
-        let _wait = self.trace.wait(IoStage::Memory, None);
-        let reserved = self.server.env.timeout(MEMORY_TIMEOUT, reserving).await;
-        reserved
-            .inspect_err(|_| self.server.metrics.limited("memory"))
-            .ok()
     }
 }
 
@@ -244,6 +250,16 @@ impl Drop for Exchange {
     }
 }
 
+/// Whether a response shows that the client may use the gateway. Anybody can get the other errors,
+/// also for a bucket that does not exist.
+fn shows_admission(response: &Response<Body>) -> bool {
+    let (status, is_for_anybody) = (
+        response.status(),
+        response.extensions().get::<crate::ForAnybody>(),
+    );
+    (status.is_success() || status == StatusCode::NOT_MODIFIED) && is_for_anybody.is_none()
+}
+
 fn kind_of(request: &Request<Incoming>) -> IoKind {
     match *request.method() {
         Method::GET => IoKind::Read,
@@ -253,12 +269,16 @@ fn kind_of(request: &Request<Incoming>) -> IoKind {
 }
 
 /// What a request other than a GET needs. A PUT or COPY without a body may copy any amount.
-fn need_of(request: &Request<Body>, may_buffer: bool) -> Need {
+fn need_of(request: &Request<Body>, handler: &dyn Handler) -> Need {
     let may_copy = matches!(request.method().as_str(), "PUT" | "COPY");
+    let working = |body_bytes| handler.working_bytes(request, body_bytes);
     match request.body().size_hint().exact().unwrap_or(u64::MAX) {
         0 if may_copy => Need::Stream(UPLOAD_BYTES + DOWNLOAD_BYTES),
-        length @ ..=SMALL_BODY_BYTES => Need::Brief(length),
-        length if may_buffer => Need::Stream(length.min(DOCUMENT_BYTES)),
+        length @ ..=SMALL_BODY_BYTES => Need::Brief(length + working(length)),
+        length if handler.may_buffer_body(request) => {
+            let length = length.min(DOCUMENT_BYTES);
+            Need::Stream(length + working(length))
+        }
         length => Need::Stream(length.min(UPLOAD_BYTES)),
     }
 }
@@ -274,7 +294,7 @@ fn response_length(response: &Response<Body>) -> Option<u64> {
 /// A frame with its memory: the last one is still being written when its exchange has ended.
 struct Paid {
     data: Bytes,
-    _memory: Arc<Reservation>,
+    _memory: Arc<RequestMemory>,
     _sending: Arc<RequestWait>,
 }
 

@@ -14,6 +14,7 @@ mod limits;
 mod metrics;
 mod pace;
 mod request_body;
+mod request_memory;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -56,6 +57,10 @@ pub struct Client {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Operation(pub &'static str);
 
+/// The extension of a response that needs no credentials or grant, so that it proves no connection.
+#[derive(Debug, Clone, Copy)]
+pub struct ForAnybody;
+
 /// A protocol.
 pub trait Handler: Send + Sync + 'static {
     /// Answers a request. `None` closes the connection without a response: the outcome is unknown.
@@ -66,7 +71,8 @@ pub trait Handler: Send + Sync + 'static {
         request: hyper::Request<Body>,
     ) -> BoxFuture<'static, Option<hyper::Response<Body>>>;
 
-    /// Begins to time a request. [`Handler::handle`] finds the trace in the request's extensions.
+    /// Begins to time a request. [`Handler::handle`] finds the trace in the
+    /// [`RequestScope`](hedgerow_protocol::RequestScope) among the request's extensions.
     fn trace(&self, _kind: IoKind) -> RequestTrace {
         RequestTrace::default()
     }
@@ -74,6 +80,11 @@ pub trait Handler: Send + Sync + 'static {
     /// Whether the body of `request` may be read whole, up to 4 MiB, and not piece by piece.
     fn may_buffer_body(&self, request: &hyper::Request<Body>) -> bool {
         request.method() != hyper::Method::PUT
+    }
+
+    /// The memory that `request` takes beside a body of `body_bytes`, such as for the keys of a batch.
+    fn working_bytes(&self, _request: &hyper::Request<Body>, _body_bytes: u64) -> u64 {
+        0
     }
 
     /// Whether responses spell header names as `Content-Type`, and not in lower case.

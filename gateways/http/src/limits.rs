@@ -42,6 +42,11 @@ pub(crate) const FIRST_PIECE_BYTES: u64 = OBJECT_PIECE_BYTES as u64;
 pub(crate) const SMALL_BODY_BYTES: u64 = 64 << 10;
 /// A request that has waited this long for memory gets 503, before clients give up after a minute.
 pub(crate) const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
+/// One that has waited this long for the share of the speed limits likewise. It may then wait as long
+/// for its bucket's limit.
+pub(crate) const LIMITED_TIMEOUT: Duration = Duration::from_secs(20);
+/// The requests for buckets with speed limits take at most one in so many of the connections.
+pub(crate) const LIMITED_CONNECTIONS_SHARE: usize = 4;
 
 /// The whole life of a connection that is only told that there are too many.
 pub(crate) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,7 +7,9 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::select;
-use hedgerow_env::{AbortOnDrop, BoxFuture, Drain, Env, Listener, NetworkError, StreamKind, event};
+use hedgerow_env::{
+    AbortOnDrop, BoxFuture, Drain, Env, GateLimits, Listener, NetworkError, StreamKind, event,
+};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
 
@@ -149,19 +151,27 @@ impl Drop for Server {
 }
 
 async fn accept_all(shared: Arc<Shared>, mut listener: Box<dyn Listener>, serving: Serving) {
-    let connections = Connections::new(CONNECTIONS_MAX, SOURCE_CONNECTIONS_MAX);
+    let limits = GateLimits {
+        connections: CONNECTIONS_MAX,
+        from_one_address: SOURCE_CONNECTIONS_MAX,
+    };
+    let connections = Connections::new(shared.env.client_memory(), limits);
     loop {
         let stream = accept::next_stream(&shared.env, shared.protocol, &mut *listener).await;
         let source = Source::of(&stream).network();
-        let (admission, account) = connections.admit_within(shared.env.client_memory(), source);
-        if !matches!(admission, Admission::Serve(_)) {
+        let admission = connections.admit(source);
+        if admission.as_ref().is_none_or(|it| it.is_refused) {
             shared.metrics.limited("connections");
         }
-        let (slot, refusal) = match admission {
-            Admission::Serve(slot) => (slot, None),
-            Admission::Refuse(slot) => (slot, Some(Refusal::TooManyConnections)),
-            Admission::Drop => continue,
+        let Some(Admission {
+            slot,
+            account,
+            is_refused,
+        }) = admission
+        else {
+            continue;
         };
+        let refusal = is_refused.then_some(Refusal::TooManyConnections);
         let (server, serving) = (Arc::clone(&shared), serving.clone());
         shared.env.spawn("http-connection", async move {
             let cut = async {
@@ -173,13 +183,12 @@ async fn accept_all(shared: Arc<Shared>, mut listener: Box<dyn Listener>, servin
             let accounts = Arc::new(server.budget.accounts(&account, source));
             let served = Box::pin(connection::run(
                 &server,
-                (stream, accounts),
+                (stream, accounts, slot.clone()),
                 refusal,
                 serving,
             ));
             let served = pin!(server.env.repolling(served));
-            select(served, pin!(cut)).await;
-            drop(slot);
+            slot.unless_displaced(select(served, pin!(cut))).await;
         });
     }
 }

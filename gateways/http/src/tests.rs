@@ -230,9 +230,15 @@ async fn silent_and_idle_connections_and_slow_heads_are_closed() {
 #[tokio::test(start_paused = true)]
 async fn connections_past_the_limit_get_503_until_one_closes() {
     let stage = Stage::new().await;
-    let mut open = Vec::new();
+    let (mut silent, mut open) = (Vec::new(), Vec::new());
     for _ in 0..SOURCE_CONNECTIONS_MAX {
-        open.push(stage.connect().await);
+        silent.push(stage.connect().await);
+    }
+    // Each takes the place of a silent one.
+    for _ in 0..SOURCE_CONNECTIONS_MAX {
+        let mut peer = stage.request("POST /upload", "").await;
+        peer.expect(200, "").await;
+        open.push(peer);
     }
     stage
         .request("POST /upload", "")

@@ -18,11 +18,11 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hedgerow_env::{
-    Account, BoxFuture, Direction, Env, Grant, Instant, Listener, NetworkError, Stream, StreamKind,
-    StreamReader, StreamWriter, TaskHandle, event,
+    Account, BoxFuture, Direction, Env, Gate, GateLimits, Grant, Instant, Listener, NetworkError,
+    Slot, Stream, StreamKind, StreamReader, StreamWriter, TaskHandle, event,
 };
 use thiserror::Error;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 use self::holdings::Holdings;
 use self::probe::InitiatorProbe;
@@ -56,7 +56,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait after a failed accept: the reason (no descriptors) may pass.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Failures to accept are logged once in this period.
+/// Failures to accept, and refusals, are logged once in this period.
 const ACCEPT_WARNING_PERIOD: Duration = Duration::from_secs(10);
 
 /// How long [`IscsiServer::stop`] waits for sessions to end: they are told at once, and wait only for
@@ -79,7 +79,7 @@ pub struct IscsiServer {
     env: Env,
     targets: Arc<Targets>,
     address: String,
-    places: Arc<Semaphore>,
+    gate: Gate,
     accept: TaskHandle,
 }
 
@@ -106,22 +106,17 @@ impl IscsiServer {
             let listener = env.network().listen(address, StreamKind::Client).await?;
             let address = listener.local_address();
             let targets = Arc::new(Targets::new(catalog));
-            let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+            let gate = (env.client_memory()).gate(GateLimits::total(CONNECTIONS_MAX));
             event!(env, Info, "iscsi", "portal at {address}");
             let accept = env.spawn(
                 "iscsi-accept",
-                accept(
-                    env.clone(),
-                    listener,
-                    Arc::clone(&targets),
-                    Arc::clone(&places),
-                ),
+                accept(env.clone(), listener, Arc::clone(&targets), gate.clone()),
             );
             Ok(Self {
                 env: env.clone(),
                 targets,
                 address,
-                places,
+                gate,
                 accept,
             })
         })
@@ -155,11 +150,7 @@ impl IscsiServer {
         Box::pin(async move {
             self.accept.abort();
             self.targets.close_all();
-            let all = u32::try_from(CONNECTIONS_MAX).expect("a small number");
-            let ended = self
-                .env
-                .timeout(STOP_TIMEOUT, self.places.acquire_many(all))
-                .await;
+            let ended = self.env.timeout(STOP_TIMEOUT, self.gate.emptied()).await;
             if ended.is_err() {
                 event!(self.env, Warn, "iscsi", "some sessions did not end in time");
             }
@@ -167,49 +158,35 @@ impl IscsiServer {
     }
 }
 
-async fn accept(
-    env: Env,
-    mut listener: Box<dyn Listener>,
-    targets: Arc<Targets>,
-    places: Arc<Semaphore>,
-) {
+async fn accept(env: Env, mut listener: Box<dyn Listener>, targets: Arc<Targets>, gate: Gate) {
     let mut quiet_until = env.now();
     loop {
+        let mut warn = |text: std::fmt::Arguments<'_>| {
+            if env.now() >= quiet_until {
+                quiet_until = env.now() + ACCEPT_WARNING_PERIOD;
+                event!(env, Warn, "iscsi", "{text}");
+            }
+        };
         let stream = match listener.accept().await {
             Ok(stream) => stream,
             Err(error) => {
-                if env.now() >= quiet_until {
-                    quiet_until = env.now() + ACCEPT_WARNING_PERIOD;
-                    event!(env, Warn, "iscsi", "accept failed: {error}");
-                }
+                warn(format_args!("accept failed: {error}"));
                 env.sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
-            event!(
-                env,
-                Warn,
-                "iscsi",
-                "{}: too many connections",
-                stream.peer_address
-            );
-            continue;
+        let slot = match gate.admit(stream.peer_ip()) {
+            Ok(slot) => slot,
+            Err(full) => {
+                warn(format_args!("{}: refused: {full}", stream.peer_address));
+                continue;
+            }
         };
-        let open = CONNECTIONS_MAX - 1 - places.available_permits();
-        let Some(account) = env.client_memory().connect(open) else {
-            let (peer, reason) = (
-                &stream.peer_address,
-                "the node's `memory` allows no more connections",
-            );
-            event!(env, Warn, "iscsi", "{peer}: refused: {reason}");
-            continue;
-        };
-        let connection = Connection::new(env.clone(), stream, Arc::clone(&targets), account);
+        let connection = Connection::new(env.clone(), stream, Arc::clone(&targets), &slot);
         let _running = env.spawn("iscsi-session", async move {
             let env = connection.env.clone();
             env.repolling(connection.run()).await;
-            drop(place);
+            drop(slot);
         });
     }
 }
@@ -235,6 +212,7 @@ enum Happening {
     /// With the grant, if it is for a task.
     Granted(Option<Grant>),
     Evicted,
+    Displaced,
     Tick,
     Read(Box<dyn StreamReader>, Result<Arrival, NetworkError>),
 }
@@ -248,6 +226,8 @@ struct Connection {
     published: Option<Instant>,
     session: Session,
     account: Account,
+    /// Completes if a new connection takes the place of this one before its login.
+    displaced: BoxFuture<'static, ()>,
     holdings: Holdings,
     /// The connection is not read for lack of memory.
     is_starved: bool,
@@ -273,7 +253,8 @@ struct Connection {
 }
 
 impl Connection {
-    fn new(env: Env, mut stream: Stream, targets: Arc<Targets>, account: Account) -> Self {
+    fn new(env: Env, mut stream: Stream, targets: Arc<Targets>, slot: &Slot) -> Self {
+        let account = env.client_memory().connect();
         let wake = Arc::new(Notify::new());
         let mut challenge = [0; 16];
         challenge.copy_from_slice(&env.secret(16));
@@ -285,6 +266,7 @@ impl Connection {
             source: Peer::at(&stream.peer_address),
             challenge,
             account: account.clone(),
+            slot: Some(slot.clone()),
             offers: Offers::of(&env),
         };
         let session = Session::new(seed, env.now());
@@ -295,6 +277,7 @@ impl Connection {
             published: None,
             session,
             account,
+            displaced: Box::pin(slot.displaced()),
             holdings: Holdings::new(),
             is_starved: false,
             is_within_pdu: false,
@@ -450,6 +433,9 @@ impl Connection {
         if self.connected && self.account.poll_evicted(context).is_ready() {
             return Poll::Ready(Happening::Evicted);
         }
+        if self.connected && self.displaced.as_mut().poll(context).is_ready() {
+            return Poll::Ready(Happening::Displaced);
+        }
         if let Some((_, timer)) = &mut self.timer
             && timer.as_mut().poll(context).is_ready()
         {
@@ -497,6 +483,7 @@ impl Connection {
                 self.session.lose_initiator();
                 self.disconnect();
             }
+            Happening::Displaced => self.disconnect(),
             Happening::Tick => {
                 if self.is_starved {
                     self.session.excuse_silence(self.env.now());

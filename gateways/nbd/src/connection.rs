@@ -241,6 +241,7 @@ impl Connection {
                 permit.expect("the budget is never closed")
             }
         };
+        (self.account).set_limited(self.executor.device().is_rate_limited());
         if let Some(grant) = self.account.try_take(request.memory_bytes()) {
             return (permit, grant);
         }

@@ -28,6 +28,8 @@ pub(crate) enum Ending {
     Superseded,
     #[error("the client stalled while it held memory that others waited for")]
     Evicted,
+    #[error("a new connection took its place before it chose an export")]
+    Displaced,
 }
 
 impl Ending {

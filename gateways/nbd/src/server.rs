@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use hedgerow_env::{
-    Account, BoxFuture, Env, HostProtocol, HostSecurity, Latch, Listener, NetworkError, Stream,
-    StreamKind, StreamWriter, TaskHandle, event,
+    BoxFuture, Env, Gate, GateLimits, HostProtocol, HostSecurity, Latch, Listener, NetworkError,
+    Slot, Stream, StreamKind, StreamWriter, TaskHandle, event,
 };
 use hedgerow_ports::{BlockCatalog, BlockSession, DiskInfo, OpenError};
 use thiserror::Error;
@@ -23,7 +23,7 @@ use crate::order::DiskOrder;
 use crate::transmission::Export;
 use crate::wire::{self, OPTION_HEADER_BYTES};
 
-/// The most connections at a time, to all disks together; further ones are closed at once.
+/// The most connections at a time, to all disks together.
 pub const CONNECTIONS_MAX: u32 = 512;
 
 /// A client that has not chosen an export by then gives up its place.
@@ -32,7 +32,7 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause before the catalog is asked again, and after a failed accept (no descriptors).
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Failures to accept are logged once in this period.
+/// Failures to accept, and refusals, are logged once in this period.
 const ACCEPT_WARNING_PERIOD: Duration = Duration::from_secs(10);
 /// How long [`NbdServer::stop`] waits for connections to drain and cancel what is left.
 const STOP_TIMEOUT: Duration = STOP_DRAIN_TIMEOUT.saturating_mul(2);
@@ -56,7 +56,7 @@ pub struct NbdServer {
 struct Service {
     env: Env,
     catalog: Arc<dyn BlockCatalog>,
-    places: Arc<Semaphore>,
+    gate: Gate,
     orders: Mutex<BTreeMap<String, Weak<DiskOrder>>>,
     stopping: Latch<()>,
 }
@@ -146,7 +146,7 @@ impl NbdServer {
             let service = Arc::new(Service {
                 env: env.clone(),
                 catalog,
-                places: Arc::new(Semaphore::new(wire::index(CONNECTIONS_MAX))),
+                gate: (env.client_memory()).gate(GateLimits::total(wire::index(CONNECTIONS_MAX))),
                 orders: Mutex::default(),
                 stopping: Latch::new(),
             });
@@ -175,13 +175,13 @@ impl NbdServer {
         Box::pin(async move {
             let Service {
                 env,
-                places,
+                gate,
                 stopping,
                 ..
             } = &*self.service;
             self.accept.abort();
             stopping.set(());
-            let ended = env.timeout(STOP_TIMEOUT, places.acquire_many(CONNECTIONS_MAX));
+            let ended = env.timeout(STOP_TIMEOUT, gate.emptied());
             if ended.await.is_err() {
                 event!(env, Warn, "nbd", "some connections did not end in time");
             }
@@ -194,52 +194,50 @@ impl Service {
         let env = &self.env;
         let mut quiet_until = env.now();
         loop {
+            let mut warn = |text: std::fmt::Arguments<'_>| {
+                if env.now() >= quiet_until {
+                    quiet_until = env.now() + ACCEPT_WARNING_PERIOD;
+                    event!(env, Warn, "nbd", "{text}");
+                }
+            };
             let stream = match listener.accept().await {
                 Ok(stream) => stream,
                 Err(error) => {
-                    if env.now() >= quiet_until {
-                        quiet_until = env.now() + ACCEPT_WARNING_PERIOD;
-                        event!(env, Warn, "nbd", "accept failed: {error}");
-                    }
+                    warn(format_args!("accept failed: {error}"));
                     env.sleep(RETRY_PAUSE).await;
                     continue;
                 }
             };
             let peer = stream.peer_address.clone();
-            let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
-                event!(
-                    env,
-                    Warn,
-                    "nbd",
-                    "{peer}: refused: {CONNECTIONS_MAX} connections are open"
-                );
-                continue;
-            };
-            let open = wire::index(CONNECTIONS_MAX - 1) - self.places.available_permits();
-            let Some(account) = env.client_memory().connect(open) else {
-                let reason = "the node's `memory` allows no more connections";
-                event!(env, Warn, "nbd", "{peer}: refused: {reason}");
-                continue;
+            let slot = match self.gate.admit(stream.peer_ip()) {
+                Ok(slot) => slot,
+                Err(full) => {
+                    warn(format_args!("{peer}: refused: {full}"));
+                    continue;
+                }
             };
             let service = Arc::clone(&self);
             env.spawn("nbd-connection", async move {
-                let (Ok(ending) | Err(ending)) = service.serve(stream, account).await;
-                if ending.is_routine() {
+                let (Ok(ending) | Err(ending)) = service.serve(stream, &slot).await;
+                if matches!(ending, Ending::Displaced) {
+                    event!(service.env, Debug, "nbd", "{peer} ends: {ending}");
+                } else if ending.is_routine() {
                     event!(service.env, Info, "nbd", "{peer} ends: {ending}");
                 } else {
                     event!(service.env, Warn, "nbd", "{peer} ends: {ending}");
                 }
-                drop(place);
             });
         }
     }
 
     /// `Err` if the connection ended in its handshake.
-    async fn serve(&self, stream: Stream, account: Account) -> Result<Ending, Ending> {
+    async fn serve(&self, stream: Stream, slot: &Slot) -> Result<Ending, Ending> {
+        let account = self.env.client_memory().connect();
         let peer = &stream.peer_address.clone();
         let handshake = self.negotiate(Channel::new(stream, HostSecurity::Plaintext), peer);
         let handshake = self.env.timeout(HANDSHAKE_TIMEOUT, handshake);
-        let opened = self.stopping.unless_set(handshake).await;
+        let opened = slot.unless_displaced(self.stopping.unless_set(Box::pin(handshake)));
+        let opened = opened.await.ok_or(Ending::Displaced)?;
         let opened = opened.map_err(|()| Ending::Stopping)?;
         let Opened {
             channel,
@@ -247,6 +245,7 @@ impl Service {
             session,
             export,
         } = opened.map_err(|_| Ending::HandshakeTimeout)??;
+        slot.prove();
         let (input, mut writer) = (channel.input, channel.writer);
         let how = manner(&channel.security);
         event!(self.env, Info, "nbd", "{peer} opened {name:?}{how}");

@@ -43,6 +43,8 @@ pub(crate) struct Dispatcher {
     pub(crate) shares: Arc<dyn ShareService>,
     /// Pays for the replies to forwarded calls.
     pub(crate) account: Account,
+    /// The same for shares with a speed limit.
+    pub(crate) limited_account: Account,
     nlm: nlm::Server,
     ports: Ports,
     mount: mount::Server,
@@ -61,7 +63,10 @@ impl Dispatcher {
         let peers = Arc::<Peers>::default();
         let v4 = v4::Server::new(env, Arc::clone(&shares));
         let nlm = nlm::Server::new(env, Arc::clone(&shares), Arc::clone(&v4));
+        let limited_account = env.client_memory().account_for_peers();
+        limited_account.set_limited(true);
         let this = Arc::new(Self {
+            limited_account,
             metrics: Metrics::new(env),
             peers: Arc::clone(&peers),
             account: env.client_memory().account_for_peers(),

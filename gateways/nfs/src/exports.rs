@@ -43,6 +43,11 @@ pub(crate) fn admit_over(
         client.refused_for_port.get_or_init(|| share.name.clone());
         return Err(FileError::AccessDenied);
     }
+    if let Some((slot, account)) = &client.holdings {
+        slot.prove();
+        // Memory is taken before a call's share is known, so the last share stands for the next.
+        account.set_limited(share.is_limited);
+    }
     let (anonymous_uid, anonymous_gid) = (export.anonymous_uid, export.anonymous_gid);
     // To chown(2), -1 means "unchanged", so no file may have it as its owner.
     let squashed = |id, anonymous| match (id, export.squash) {

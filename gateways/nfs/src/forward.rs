@@ -162,8 +162,12 @@ impl ForwardedService for Dispatcher {
             let mut context = Decoder::new(request.head);
             let (mut peer, call, reply_bytes_max) =
                 decode_call(&mut context, request.payload).map_err(malformed)?;
+            let account = match self.shares.share(files.root().share).await {
+                Ok(share) if share.is_limited => &self.limited_account,
+                _ => &self.account,
+            };
             peer.held = Some(files);
-            let grant = self.account.take(reply_bytes_max as u64).await;
+            let grant = account.take(reply_bytes_max as u64).await;
             let (mut summary, mut results) = (Encoder::default(), Encoder::new());
             if (call.program, call.version) == (program::NFS, 4) {
                 let serving = (self.v4).serve_forwarded((&mut peer, &call), context, &mut results);

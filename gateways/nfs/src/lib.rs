@@ -28,6 +28,7 @@ mod wait;
 mod watchdog;
 pub mod xdr;
 
-pub use peers::SOURCE_CONNECTIONS_MAX;
-pub use server::{CONNECTIONS_MAX, NfsConfig, NfsServer, Portmapper, ServerError};
+pub use server::{
+    CONNECTIONS_MAX, NfsConfig, NfsServer, Portmapper, SOURCE_CONNECTIONS_MAX, ServerError,
+};
 pub use v4::stored_locks;

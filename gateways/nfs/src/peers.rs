@@ -1,6 +1,6 @@
 //! [`Peers`]: the open connections of a server, and the shares that each has used lately.
 //!
-//! Invariants: one source address cannot take all connections. A call takes no shared lock.
+//! Invariant: a call takes no shared lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,8 +12,6 @@ use hedgerow_namespace::files::Share;
 
 use crate::rpc::Peer;
 
-/// The most connections from one address. QEMU opens one for each image.
-pub const SOURCE_CONNECTIONS_MAX: usize = 256;
 /// NFSv3 has no sessions, so a client counts as a share's user for this long after a call.
 pub(crate) const USE_LIFETIME: Duration = Duration::from_secs(30);
 
@@ -46,22 +44,14 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Adds `peer`, unless its address has too many connections.
-    pub(crate) fn add(&self, peer: &Peer) -> bool {
-        let (mut all, address) = (locked(&self.connections), peer.address);
-        let has_room =
-            all.range((address, 0)..=(address, u64::MAX)).count() < SOURCE_CONNECTIONS_MAX;
-        if has_room {
-            all.insert(
-                (address, peer.connection),
-                (peer.uses.clone(), peer.security.clone()),
-            );
-        }
+    pub(crate) fn add(&self, peer: &Peer) {
+        let address = peer.address;
+        let connection = (peer.uses.clone(), peer.security.clone());
+        locked(&self.connections).insert((address, peer.connection), connection);
         let mut seen = locked(&self.seen);
         if seen.len() < SEEN_MAX {
             seen.insert(address);
         }
-        has_room
     }
 
     /// Takes in how the connection of `peer` is protected, once its handshake has ended.

@@ -69,6 +69,8 @@ pub(crate) struct Peer {
     pub(crate) connection: u64,
     /// The server's end of the connection, as `host:port`.
     pub(crate) local_address: String,
+    /// Its place at the listener, and its memory. A forwarded call has neither.
+    pub(crate) holdings: Option<(hedgerow_env::Slot, hedgerow_env::Account)>,
     /// The shares that it has used.
     pub(crate) uses: Uses,
     /// Set when it has ended, while its calls may still be running.
@@ -94,6 +96,7 @@ impl Peer {
             refused_for_port: Arc::default(),
             connection: 0,
             local_address: String::new(),
+            holdings: None,
             uses: Uses::default(),
             is_closed: Arc::default(),
             probe: None,

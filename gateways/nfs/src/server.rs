@@ -3,7 +3,7 @@
 //! Does not: decide anything about a protocol.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use hedgerow_env::{
-    Account, BoxFuture, Env, Instant, Listener, NetworkError, Stream, StreamKind, TaskHandle,
-    VirtualDiskId, event,
+    Account, BoxFuture, Env, Gate, GateFull, GateLimits, Instant, Listener, NetworkError, Slot,
+    Stream, StreamKind, TaskHandle, VirtualDiskId, event,
 };
 use hedgerow_namespace::files::{Share, ShareService};
 use tokio::sync::Semaphore;
@@ -24,8 +24,10 @@ use crate::rpc::Peer;
 use crate::starttls;
 use crate::watchdog::Overdue;
 
-/// The most connections at a time; further ones are closed at once.
+/// The most connections at a time.
 pub const CONNECTIONS_MAX: u32 = 1024;
+/// Of those, from one address. QEMU opens one for each image.
+pub const SOURCE_CONNECTIONS_MAX: usize = 256;
 
 /// The pause after a failed accept (no descriptors).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -90,7 +92,7 @@ pub struct NfsServer {
 struct Service {
     env: Env,
     dispatcher: Arc<Dispatcher>,
-    places: Arc<Semaphore>,
+    gate: Gate,
     next_connection: AtomicU64,
     quiet_until: Mutex<Instant>,
     /// Has no permits, and is closed when the server stops.
@@ -131,7 +133,10 @@ impl NfsServer {
             let service = Arc::new(Service {
                 env: env.clone(),
                 dispatcher: Dispatcher::new(env, shares, port, portmapper_port),
-                places: Arc::new(Semaphore::new(CONNECTIONS_MAX as usize)),
+                gate: env.client_memory().gate(GateLimits {
+                    connections: CONNECTIONS_MAX as usize,
+                    from_one_address: SOURCE_CONNECTIONS_MAX,
+                }),
                 next_connection: AtomicU64::new(1),
                 quiet_until: Mutex::new(env.now()),
                 stopping: Semaphore::new(0),
@@ -192,13 +197,13 @@ impl NfsServer {
     #[inline(never)]
     fn stop_boxed(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let Service { env, places, .. } = &*self.service;
+            let Service { env, gate, .. } = &*self.service;
             self.tasks.iter().for_each(TaskHandle::abort);
             self.service.stopping.close();
             if let Some(registration) = &self.registration {
                 registration.withdraw().await;
             }
-            let ended = env.timeout(STOP_TIMEOUT, places.acquire_many(CONNECTIONS_MAX));
+            let ended = env.timeout(STOP_TIMEOUT, gate.emptied());
             if ended.await.is_err() {
                 event!(env, Warn, "nfs", "some calls did not end in time");
             }
@@ -225,37 +230,36 @@ impl Service {
         }
     }
 
-    fn admit(self: &Arc<Self>, mut stream: Stream) -> Result<(), &'static str> {
-        let open = CONNECTIONS_MAX as usize - self.places.available_permits();
-        let place = Arc::clone(&self.places).try_acquire_owned();
-        let place = place.map_err(|_| "too many connections are open")?;
-        let account = self.env.client_memory().connect(open);
-        let account = account.ok_or("the node's `memory` allows no more connections")?;
-        let address = ip_of(&stream.peer_address).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    fn admit(self: &Arc<Self>, mut stream: Stream) -> Result<(), GateFull> {
+        let address = stream.peer_ip();
+        let slot = self.gate.admit(address)?;
+        // Memory is shared fairly among hosts, however many connections each has.
+        let account = (self.env.client_memory().connect()).in_group(&format!("nfs:{address}"));
         let peer = Peer {
             port: port_of(&stream.peer_address),
             connection: self.next_connection.fetch_add(1, Relaxed),
             local_address: stream.local_address.clone(),
             probe: stream.writer.peer_probe(),
+            holdings: Some((slot.clone(), account.clone())),
             ..Peer::new(address, self.dispatcher.shares.gateway_id())
         };
-        if !self.dispatcher.peers.add(&peer) {
-            return Err("too many connections from this address");
-        }
-        // Memory is shared fairly among hosts, however many connections each has.
-        let account = account.in_group(&format!("nfs:{address}"));
+        self.dispatcher.peers.add(&peer);
         let this = Arc::clone(self);
         self.dispatcher.metrics.connected();
         self.env.spawn("nfs-connection", async move {
-            this.serve(peer, account, stream).await;
-            drop(place);
+            this.serve(peer, (&slot, account), stream).await;
         });
         Ok(())
     }
 
-    async fn serve(&self, mut client: Peer, account: Account, stream: Stream) {
+    async fn serve(&self, mut client: Peer, (slot, account): (&Slot, Account), stream: Stream) {
         let peer = stream.peer_address.clone();
-        let mut stopping = pin!(async { drop(self.stopping.acquire().await) });
+        let mut stopping = pin!(async {
+            let stopped = slot.unless_displaced(self.stopping.acquire()).await;
+            if stopped.is_none() {
+                self.dispatcher.metrics.closed("displaced");
+            }
+        });
         let opening = Box::pin(starttls::open(&self.env, stream));
         let opened = match select(opening, stopping.as_mut()).await {
             Either::Left((Ok(opened), _)) => opened,

@@ -30,6 +30,8 @@ pub(crate) enum Ending {
     KeepAliveTimeout,
     #[error("the host stalled while it held memory that others waited for")]
     Evicted,
+    #[error("a new connection took its place before it connected to a disk")]
+    Displaced,
     #[error("the disk is no longer exported to this host")]
     Withdrawn,
     #[error("the disk's NVMe secrets have changed, so the host must connect again")]

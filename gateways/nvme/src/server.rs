@@ -9,7 +9,7 @@ use hedgerow_env::{BoxFuture, Env, Listener, NetworkError, StreamKind, TaskHandl
 
 use crate::catalog::Catalog;
 use crate::connection::Connection;
-use crate::target::{CONNECTIONS_MAX, Target};
+use crate::target::Target;
 
 /// The pause after a failed accept, such as for lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -58,10 +58,7 @@ impl NvmeServer {
             let env = &self.target.env;
             self.accepting.iter().for_each(TaskHandle::abort);
             self.target.stopping.set(());
-            let ended = env.timeout(
-                STOP_TIMEOUT,
-                self.target.places.acquire_many(CONNECTIONS_MAX),
-            );
+            let ended = env.timeout(STOP_TIMEOUT, self.target.gate.emptied());
             if ended.await.is_err() {
                 event!(env, Warn, "nvme", "some connections did not end in time");
             }
@@ -80,16 +77,14 @@ async fn accept(target: Arc<Target>, mut listener: Box<dyn Listener>) {
                 continue;
             }
         };
-        let Some((place, account)) = target.admit_connection() else {
-            let limits =
-                format!("the node's `memory` allows no more, or {CONNECTIONS_MAX} are open");
-            target.warn(format!("refusing connections: {limits}"));
-            continue;
+        let slot = match target.gate.admit(stream.peer_ip()) {
+            Ok(slot) => slot,
+            Err(full) => {
+                target.warn(format!("refusing connections: {full}"));
+                continue;
+            }
         };
         let target = Arc::clone(&target);
-        env.spawn("nvme-connection", async move {
-            Connection::serve(target, stream, account).await;
-            drop(place);
-        });
+        env.spawn("nvme-connection", Connection::serve(target, stream, slot));
     }
 }

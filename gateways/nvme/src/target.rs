@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{Account, Env, Instant, Latch, event};
+use hedgerow_env::{Env, Gate, GateLimits, Instant, Latch, event};
 use hedgerow_ports::{OpenError, Peer};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 
 use crate::association::Association;
 use crate::auth::Secrets;
@@ -21,7 +21,7 @@ use crate::controller::{Controller, IO_QUEUES_MAX, Namespace};
 use crate::turn::{HostIdentity, Route, Turn};
 
 /// The most connections at a time, whatever the node's memory allows. Each queue is one.
-pub(crate) const CONNECTIONS_MAX: u32 = 16_384;
+const CONNECTIONS_MAX: u32 = 16_384;
 /// The controller ids of one port.
 const IDS_PER_PORT: u16 = 64;
 /// The ids of a higher port would reach those that the specification reserves, from 0xfff0 on.
@@ -56,8 +56,7 @@ pub(crate) struct Target {
     pub(crate) env: Env,
     pub(crate) catalog: Arc<dyn Catalog>,
     pub(crate) stopping: Latch<()>,
-    /// A permit for each connection.
-    pub(crate) places: Arc<Semaphore>,
+    pub(crate) gate: Gate,
     /// A permit for each authentication that computes.
     pub(crate) authentications: Semaphore,
     state: Mutex<State>,
@@ -84,10 +83,10 @@ impl Target {
             ..State::default()
         };
         Self {
+            gate: (env.client_memory()).gate(GateLimits::total(index(CONNECTIONS_MAX))),
             env,
             catalog,
             stopping: Latch::new(),
-            places: Arc::new(Semaphore::new(index(CONNECTIONS_MAX))),
             authentications: Semaphore::new(AUTHENTICATIONS_MAX),
             state: Mutex::new(state),
         }
@@ -105,13 +104,6 @@ impl Target {
             event!(self.env, Warn, "nvme", "{warning}");
             state.warned.insert(warning, now);
         }
-    }
-
-    /// A place for one more connection, if the gateway and the node's memory have one.
-    pub(crate) fn admit_connection(&self) -> Option<(OwnedSemaphorePermit, Account)> {
-        let open = index(CONNECTIONS_MAX) - self.places.available_permits();
-        let place = Arc::clone(&self.places).try_acquire_owned().ok()?;
-        Some((place, self.env.client_memory().connect(open)?))
     }
 
     /// The controller for a Connect from `address` to `portal`: a new one for an admin queue. After a
@@ -252,10 +244,10 @@ impl Target {
     fn io_queues(&self) -> Option<u16> {
         let memory = self.env.client_memory();
         let uncrowded = memory.limit_bytes() / CROWDED_BYTES_PER_CONNECTION;
-        let is_crowded = memory.usage().connections >= uncrowded;
+        let is_crowded = self.gate.kept() as u64 >= uncrowded;
         let wanted = if is_crowded { 1 } else { IO_QUEUES_MAX };
-        let trial = Vec::from_iter((0..wanted).map_while(|_| self.admit_connection()));
-        u16::try_from(trial.len()).ok().filter(|count| *count > 0)
+        let room = u16::try_from(self.gate.room()).unwrap_or(u16::MAX);
+        Some(wanted.min(room)).filter(|count| *count > 0)
     }
 }
 

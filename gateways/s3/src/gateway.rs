@@ -98,6 +98,20 @@ impl Handler for Gateway {
         self.store.service().trace(kind)
     }
 
+    fn working_bytes(&self, request: &hyper::Request<Body>, body_bytes: u64) -> u64 {
+        let is_named = |wanted: &str| {
+            let mut parameters = request.uri().query().unwrap_or_default().split('&');
+            parameters.any(|it| it.split('=').next() == Some(wanted))
+        };
+        match *request.method() {
+            Method::POST if is_named("delete") => {
+                crate::xml::parsing_bytes(body_bytes) + operations::DELETIONS_BYTES
+            }
+            Method::POST if is_named("uploadId") => crate::xml::parsing_bytes(body_bytes),
+            _ => 0,
+        }
+    }
+
     fn handle(
         self: Arc<Self>,
         client: Client,
@@ -155,7 +169,7 @@ impl Gateway {
     /// The bucket `name`, for `request`.
     pub(crate) async fn bucket(&self, name: &str, request: &Request) -> Result<Bucket> {
         check_bucket_name(name).map_err(|reason| error!(InvalidBucketName, "{reason}"))?;
-        let store = self.store.traced(&request.trace);
+        let store = self.store.within(&request.scope);
         Ok(store.bucket(name).await?)
     }
 

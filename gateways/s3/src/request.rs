@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use hedgerow_protocol::{OBJECT_KEY_BYTES_MAX, RequestTrace, Stamp, VersionChoice};
+use hedgerow_protocol::{OBJECT_KEY_BYTES_MAX, RequestScope, Stamp, VersionChoice};
 use hyper::Method;
 use hyper::http::request::Parts;
 
@@ -35,7 +35,7 @@ pub(crate) struct Request {
     pub(crate) query: BTreeMap<String, String>,
     /// Names in lower case; repeated values are joined with commas.
     pub(crate) headers: BTreeMap<String, String>,
-    pub(crate) trace: RequestTrace,
+    pub(crate) scope: RequestScope,
 }
 
 /// What `x-amz-copy-source` names.
@@ -88,7 +88,7 @@ impl Request {
             is_virtual_host: hosted.is_some(),
             query,
             headers,
-            trace: parts.extensions.get().cloned().unwrap_or_default(),
+            scope: parts.extensions.get().cloned().unwrap_or_default(),
         })
     }
 

@@ -120,6 +120,27 @@ pub(crate) fn parse<T: for<'xml> s3s::xml::Deserialize<'xml>>(document: &[u8]) -
     parsed.map_err(|cause| error!(MalformedXML, "the XML does not fit the schema: {cause}"))
 }
 
+/// The memory that [`parse_list`] takes for a document: copies of its text, and its items.
+pub(crate) fn parsing_bytes(document_bytes: u64) -> u64 {
+    /// The most parts, at 300 bytes each.
+    const ITEMS_BYTES_MAX: u64 = 3 << 20;
+    4 * document_bytes + (4 * document_bytes).min(ITEMS_BYTES_MAX)
+}
+
+/// As [`parse_whole`], for a list of at most `items_max` elements called `item`; `None` if it has more.
+/// They are counted first, since an item takes far more memory than the shortest XML for it.
+pub(crate) fn parse_list<T>(document: &[u8], item: &str, items_max: usize) -> Result<Option<T>>
+where
+    T: for<'xml> s3s::xml::Deserialize<'xml> + s3s::xml::Serialize,
+{
+    let text = simplify(&String::from_utf8_lossy(document)).unwrap_or_default();
+    let items = tags(&text).filter(|(tag, _)| name_of(tag) == item).count();
+    drop(text);
+    (items <= items_max)
+        .then(|| parse_whole(document))
+        .transpose()
+}
+
 /// As [`parse`], but also refuses the elements that s3s skips because it does not know them.
 pub(crate) fn parse_whole<T>(document: &[u8]) -> Result<T>
 where

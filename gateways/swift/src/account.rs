@@ -31,7 +31,9 @@ async fn get(session: &Session, tenant: &Tenant, name: &str) -> Result<Response>
     let (request, names) = (&session.request, &session.gateway.names);
     let (format, query) = (Format::of(request)?, Query::of(request)?);
     let account = names.account(tenant).await?;
-    let mut containers = names.containers(tenant.id).await?;
+    let store = &session.gateway.store;
+    let mut memory = store.expansion();
+    let mut containers = names.containers(tenant.id, &mut memory).await?;
     let verdict = session.verdict("", Action::ListAllMyBuckets, "");
     if matches!(verdict, Verdict::Deny { .. }) {
         session.check_limits("", Action::ListAllMyBuckets, "")?;
@@ -46,7 +48,9 @@ async fn get(session: &Session, tenant: &Tenant, name: &str) -> Result<Response>
     let mut response = if request.method == Method::HEAD {
         format.without_listing()
     } else {
-        format.listing("account", name, &query.containers(&containers)?)
+        query
+            .containers(&containers, (format, store))?
+            .into_response(name)
     };
     show_totals(&mut response, "x-account", containers.values());
     let mut policies = BTreeMap::<String, Vec<&BucketEntry>>::new();

@@ -95,14 +95,13 @@ impl Report {
                 .await
             {
                 Ok(bucket) => {
-                    let mut deletions = Vec::new();
-                    for key in &keys {
-                        deletions.push(async {
-                            session.check_limits(name_of(&bucket), Action::DeleteObject, key)?;
-                            object::remove(&bucket, key, Default::default()).await
-                        });
-                    }
-                    concurrently(deletions).await
+                    let (bucket, keys) = (&bucket, &keys);
+                    let delete = |index: usize| async move {
+                        let key = &keys[index];
+                        session.check_limits(name_of(bucket), Action::DeleteObject, key)?;
+                        object::remove(bucket, key, Default::default()).await
+                    };
+                    concurrently(keys.len(), delete).await
                 }
                 Err(error) => vec![Err(error); keys.len()],
             };

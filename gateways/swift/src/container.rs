@@ -73,13 +73,9 @@ async fn get(session: &Session, tenant: &Tenant, name: &str) -> Result<Response>
         format.without_listing()
     } else if request.parameter("versions").is_some() {
         session.require(tenant, Level::Read)?;
-        Format::of_versions(request)?.listing(
-            "container",
-            name,
-            &query.versions(&bucket, request).await?,
-        )
+        query.versions(&bucket, request).await?.into_response(name)
     } else {
-        format.listing("container", name, &query.objects(&bucket).await?)
+        query.objects(&bucket, format).await?.into_response(name)
     };
     let (config, created) = (bucket.config(), bucket.entry().shape.created);
     let settings = settings_of(&bucket);

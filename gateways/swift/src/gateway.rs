@@ -36,6 +36,13 @@ impl Handler for Gateway {
         request.method() != hyper::Method::PUT || request.uri().query().is_some()
     }
 
+    fn working_bytes(&self, request: &hyper::Request<Body>, body_bytes: u64) -> u64 {
+        let query = request.uri().query().unwrap_or_default();
+        let is_batch = query.contains("bulk-delete") || query.contains("multipart-manifest");
+        // The names are copied out of the body, and once more into the report or the manifest.
+        u64::from(is_batch) * (3 * body_bytes + crate::object::REQUESTS_BYTES)
+    }
+
     fn has_title_case_headers(&self) -> bool {
         true
     }
@@ -72,6 +79,9 @@ impl Handler for Gateway {
             response.set("x-trans-id", &id);
             response.set("x-openstack-request-id", &id);
             response.extensions_mut().insert(Operation(name));
+            if head.method == Method::OPTIONS || matches!(name, "HealthCheck" | "Info") {
+                response.extensions_mut().insert(hedgerow_http::ForAnybody);
+            }
             Some(response)
         })
     }

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use hedgerow_env::TenantId;
 use hedgerow_namespace::grants::TenantIds;
-use hedgerow_namespace::{Account, Bucket, ObjectStore};
+use hedgerow_namespace::{Account, Bucket, BucketRange, ObjectStore};
 use hedgerow_protocol::{
-    BucketEntry, DiskEdit, Edit, NewBucket, ObjectError, Principal, RequestTrace,
+    BucketEntry, DiskEdit, Edit, NewBucket, ObjectError, Principal, RequestScope,
     check_bucket_name, check_label, derived_bucket_name, is_derived_bucket_name, swift_containers,
 };
 
@@ -106,35 +106,35 @@ impl Names {
 
     /// The bucket that is the container `name` of `tenant`.
     pub(crate) async fn bucket(&self, tenant: TenantId, name: &str) -> Result<Option<Bucket>> {
-        self.traced_bucket(tenant, name, &RequestTrace::default())
+        self.bucket_within(tenant, name, &RequestScope::default())
             .await
     }
 
-    /// As [`Names::bucket`], for a request whose waits for the bucket count in `trace`.
-    pub(crate) async fn traced_bucket(
+    /// As [`Names::bucket`], for the client's request that has this `scope`.
+    pub(crate) async fn bucket_within(
         &self,
         tenant: TenantId,
         name: &str,
-        trace: &RequestTrace,
+        scope: &RequestScope,
     ) -> Result<Option<Bucket>> {
         let (key, now) = ((tenant, name.to_owned()), self.store.env().now());
         if let Some(known) = self.buckets.get(&key, now)
-            && let Some(bucket) = self.bucket_as(&known, tenant, name, trace).await?
+            && let Some(bucket) = self.bucket_as(&known, tenant, name, scope).await?
         {
             return Ok(Some(bucket));
         }
         let derived = derived_bucket_name(tenant, name, 0);
-        if let Some(bucket) = self.bucket_as(&derived, tenant, name, trace).await? {
+        if let Some(bucket) = self.bucket_as(&derived, tenant, name, scope).await? {
             return Ok(Some(bucket));
         }
         let mut found = match check_bucket_name(name) {
-            Ok(()) => self.bucket_as(name, tenant, name, trace).await?,
+            Ok(()) => self.bucket_as(name, tenant, name, scope).await?,
             Err(_) => None,
         };
         if found.is_none()
             && let Some(listed) = self.store.service().container_bucket(tenant, name).await?
         {
-            found = self.bucket_as(&listed, tenant, name, trace).await?;
+            found = self.bucket_as(&listed, tenant, name, scope).await?;
         }
         if let Some(bucket) = &found {
             let known = bucket.entry().disk.record.name.clone();
@@ -149,9 +149,9 @@ impl Names {
         bucket: &str,
         tenant: TenantId,
         name: &str,
-        trace: &RequestTrace,
+        scope: &RequestScope,
     ) -> Result<Option<Bucket>> {
-        let store = self.store.traced(trace);
+        let store = self.store.within(scope);
         for is_fresh in [false, true] {
             let entry = match self.store.service().find(bucket, is_fresh).await {
                 Err(ObjectError::NoSuchBucket) => return Ok(None),
@@ -210,8 +210,13 @@ impl Names {
     }
 
     /// The tenant's buckets, by their names as containers.
-    pub(crate) async fn containers(&self, id: TenantId) -> Result<BTreeMap<String, BucketEntry>> {
-        let buckets = self.store.service().buckets(id).await?;
+    pub(crate) async fn containers(
+        &self,
+        id: TenantId,
+        memory: &mut hedgerow_env::Expansion,
+    ) -> Result<BTreeMap<String, BucketEntry>> {
+        let all = BucketRange::default();
+        let buckets = self.store.buckets(id, all, |_| true, memory).await?;
         let containers = swift_containers(buckets.iter().map(|entry| &entry.disk)).into_iter();
         let mut names: BTreeMap<_, _> =
             (containers.map(|((_, name), disk)| (disk.record.disk, name))).collect();

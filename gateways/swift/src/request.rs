@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use hedgerow_http::{Body, Client};
-use hedgerow_protocol::RequestTrace;
+use hedgerow_protocol::RequestScope;
 use hedgerow_protocol::{CONTAINER_NAME_BYTES_MAX, OBJECT_KEY_BYTES_MAX};
 use http_body_util::BodyExt as _;
 use hyper::http::request::Parts;
@@ -47,7 +47,7 @@ pub(crate) struct Request {
     /// Names in lower case; the values of a repeated one are joined by commas.
     pub(crate) headers: BTreeMap<String, String>,
     parameters: BTreeMap<String, String>,
-    pub(crate) trace: RequestTrace,
+    pub(crate) scope: RequestScope,
 }
 
 impl Request {
@@ -80,7 +80,7 @@ impl Request {
             path,
             headers,
             parameters,
-            trace: head.extensions.get().cloned().unwrap_or_default(),
+            scope: head.extensions.get().cloned().unwrap_or_default(),
         })
     }
 

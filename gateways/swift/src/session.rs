@@ -100,8 +100,8 @@ impl Session {
         if !is_granted && access == Access::Manage {
             return Err(self.denial());
         }
-        let (names, trace) = (&self.gateway.names, &self.request.trace);
-        let bucket = names.traced_bucket(tenant.id, name, trace).await?;
+        let (names, scope) = (&self.gateway.names, &self.request.scope);
+        let bucket = names.bucket_within(tenant.id, name, scope).await?;
         let is_listed = |bucket: &Bucket| self.is_listed(tenant, bucket, access);
         if !is_granted && !bucket.as_ref().is_some_and(is_listed) {
             return Err(self.denial());

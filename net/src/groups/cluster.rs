@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::GroupId;
+use hedgerow_env::{FamilyId, GroupId, VirtualDiskId};
 use hedgerow_protocol::{
-    ClusterView, GroupBody, GroupReply, ROOT_GROUP, ReplicationReport, RootAnswer, RootQuery,
-    ShardReply, ShardRequest, WatchReport,
+    ClusterView, GroupBody, GroupReply, LEVEL_SAFE_DEFAULTS, ROOT_GROUP, ReplicationReport,
+    RootAnswer, RootQuery, ShardReply, ShardRequest, ViewIndex, WatchReport,
 };
 
 use super::{GroupClient, GroupError};
@@ -57,9 +57,25 @@ impl GroupClient {
         view: &ClusterView,
         timeout: Duration,
     ) -> Result<ReplicationReport, GroupError> {
-        let request = ShardRequest::Replication {
-            topology_index: view.topology.index,
-            state_index: view.state.index,
+        self.replication_of(group, (view, None), timeout).await
+    }
+
+    /// As [`GroupClient::replication`]. With `disks`, the report need not have any others.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub async fn replication_of(
+        &self,
+        group: GroupId,
+        (view, disks): (&ClusterView, Option<&[(FamilyId, VirtualDiskId)]>),
+        timeout: Duration,
+    ) -> Result<ReplicationReport, GroupError> {
+        let request = match disks.filter(|_| view.state.feature_level >= LEVEL_SAFE_DEFAULTS) {
+            Some(disks) => ShardRequest::ReplicationOf(ViewIndex::of(view), disks.to_vec()),
+            None => ShardRequest::Replication {
+                topology_index: view.topology.index,
+                state_index: view.state.index,
+            },
         };
         match self.shard(group, request, timeout).await? {
             ShardReply::Replication(report) => Ok(report),

@@ -1,16 +1,39 @@
 //! Questions about disks: their entries and their usage.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use hedgerow_env::{GroupId, Instant};
 use hedgerow_protocol::{
-    DedupAnswer, DedupQuery, DiskEntries, DiskEntry, DiskRecord, DiskUsage, OrphanUsage,
-    ROOT_GROUP, RootAnswer, RootQuery, ShardReply, ShardRequest, SnapshotAnswer, SnapshotQuery,
-    TenancyAnswer, TenancyQuery,
+    DedupAnswer, DedupQuery, DiskEntries, DiskEntry, DiskRecord, DiskUsage, LEVEL_SAFE_DEFAULTS,
+    OrphanUsage, ROOT_GROUP, RootAnswer, RootQuery, ShardReply, ShardRequest, SnapshotAnswer,
+    SnapshotQuery, TenancyAnswer, TenancyQuery,
 };
 
 use super::{GroupClient, GroupError};
+
+/// What brings a copy of the list of disks up to date.
+#[derive(Debug, Clone)]
+pub struct DiskListUpdate {
+    /// The names whose entries are new, changed or gone; `None` if `list` replaces the copy.
+    pub changed: Option<Vec<String>>,
+    /// The entries, and what the list says of the cluster.
+    pub list: DiskEntries,
+}
+
+impl DiskListUpdate {
+    /// Removes from `copy`, which goes by the disks' names, what this replaces, and returns that.
+    pub fn take_outdated<T>(&self, copy: &mut BTreeMap<String, T>) -> BTreeMap<String, T> {
+        match &self.changed {
+            None => std::mem::take(copy),
+            Some(names) => names
+                .iter()
+                .filter_map(|it| copy.remove_entry(it))
+                .collect(),
+        }
+    }
+}
 
 impl GroupClient {
     /// Every disk with its options and clients, or only the one called `name`. Linearizable.
@@ -32,20 +55,46 @@ impl GroupClient {
         }
     }
 
-    /// Every disk, or `None` if the list is still of this [revision](DiskEntries::revision).
-    /// Linearizable.
+    /// What has changed since the list of the [revision](DiskEntries::revision) `known`, or every
+    /// disk; `None` if nothing has. Linearizable.
     ///
     /// # Errors
     /// [`GroupError`].
-    pub async fn disk_entries_unless(
+    pub async fn disk_list_since(
         &self,
-        revision: u64,
+        known: Option<u64>,
         timeout: Duration,
-    ) -> Result<Option<DiskEntries>, GroupError> {
-        let query = RootQuery::Tenancy(TenancyQuery::EntriesUnless(revision));
-        match self.root_query(query, timeout).await? {
+    ) -> Result<Option<DiskListUpdate>, GroupError> {
+        let update = |changed, list| Ok(Some(DiskListUpdate { changed, list }));
+        let Some(known) = known else {
+            return update(None, self.disk_entries(None, timeout).await?);
+        };
+        let query = match self.directory.view().state.feature_level >= LEVEL_SAFE_DEFAULTS {
+            true => TenancyQuery::ChangesSince(known),
+            false => TenancyQuery::EntriesUnless(known),
+        };
+        match self.root_query(RootQuery::Tenancy(query), timeout).await? {
             RootAnswer::Tenancy(TenancyAnswer::Unchanged) => Ok(None),
-            RootAnswer::Tenancy(TenancyAnswer::Page { entries, .. }) => Ok(Some(entries)),
+            RootAnswer::Tenancy(TenancyAnswer::Page { entries, .. }) => update(None, entries),
+            RootAnswer::Tenancy(TenancyAnswer::Changes { names, entries }) => {
+                update(Some(names), entries)
+            }
+            _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
+        }
+    }
+
+    /// The disk of this id, unless it is deleted. Linearizable.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub async fn disk_entry(
+        &self,
+        disk: hedgerow_env::VirtualDiskId,
+        timeout: Duration,
+    ) -> Result<DiskEntries, GroupError> {
+        let query = RootQuery::Tenancy(TenancyQuery::DiskById(disk));
+        match self.root_query(query, timeout).await? {
+            RootAnswer::Tenancy(TenancyAnswer::Page { entries, .. }) => Ok(entries),
             _ => Err(GroupError::Unexpected { group: ROOT_GROUP }),
         }
     }

@@ -2,18 +2,19 @@
 //!
 //! Invariants: a slow or silent client delays no other; handshakes are bounded in number and time.
 
-use std::collections::VecDeque;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use hedgerow_env::{BoxFuture, Env, Instant, Listener, NetworkError, Stream, TaskHandle, event};
+use hedgerow_env::{
+    BoxFuture, Env, Gate, GateLimits, Instant, Latch, Listener, NetworkError, Stream, event,
+};
 use tokio::sync::mpsc;
 
 use super::{NO_PANIC, Tls, handshake};
 
-/// Handshakes in progress. One more ends the oldest, so idle connections cannot lock others out.
+/// Handshakes in progress. One more ends another, so idle connections cannot lock others out.
 const HANDSHAKES_MAX: usize = 256;
 /// Far more than a caller waits for its connection.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,8 +25,8 @@ pub(super) struct TlsListener {
     env: Env,
     tls: Tls,
     inner: Box<dyn Listener>,
-    /// Oldest first. A task holds its token until it ends.
-    handshakes: VecDeque<(TaskHandle, Weak<()>)>,
+    handshakes: Gate,
+    dropped: Latch<()>,
     sender: mpsc::Sender<Stream>,
     ready: mpsc::Receiver<Stream>,
     next_warning: Arc<Mutex<Instant>>,
@@ -39,25 +40,20 @@ impl TlsListener {
             env,
             tls,
             inner,
-            handshakes: VecDeque::new(),
+            handshakes: Gate::new(GateLimits::total(HANDSHAKES_MAX)),
+            dropped: Latch::new(),
             sender,
             ready,
         }
     }
 
     fn start_handshake(&mut self, stream: Stream) {
-        (self.handshakes).retain(|(_, token)| token.strong_count() > 0);
-        if self.handshakes.len() >= HANDSHAKES_MAX
-            && let Some((oldest, _)) = self.handshakes.pop_front()
-        {
-            oldest.abort();
-        }
+        let Ok(slot) = self.handshakes.admit(stream.peer_ip()) else {
+            return;
+        };
         let (env, tls, sender) = (self.env.clone(), self.tls.clone(), self.sender.clone());
         let next_warning = Arc::clone(&self.next_warning);
-        let token = Arc::new(());
-        let running = Arc::downgrade(&token);
-        let task = self.env.spawn("tls-handshake", async move {
-            let _token = token;
+        let handshake = Box::pin(async move {
             let from = stream.peer_address.clone();
             let accepting = handshake::accept(&tls, stream);
             match env.timeout(HANDSHAKE_TIMEOUT, accepting).await {
@@ -68,7 +64,10 @@ impl TlsListener {
                 Err(_) => log(&env, &next_warning, &from, "timed out"),
             }
         });
-        self.handshakes.push_back((task, running));
+        let dropped = self.dropped.clone();
+        self.env.spawn("tls-handshake", async move {
+            slot.unless_displaced(dropped.unless_set(handshake)).await;
+        });
     }
 }
 
@@ -107,8 +106,6 @@ impl Listener for TlsListener {
 
 impl Drop for TlsListener {
     fn drop(&mut self) {
-        for (task, _) in &self.handshakes {
-            task.abort();
-        }
+        self.dropped.set(());
     }
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use hedgerow_env::{BlobName, Random};
 use hedgerow_protocol::DamagedBytes;
 
-use super::site::{Site, text};
 use super::volume::{CLONE, Image, Volume, offset_of};
 use super::{LOSS, strikes, survey};
 use crate::scenario::Failure;
+use crate::site::{Site, text};
 
 /// The row of a blob's unit, and its position if the blob is coded.
 fn place_of((blob, unit): (BlobName, u16)) -> ((BlobName, u16), Option<u8>) {
@@ -35,7 +35,7 @@ pub(super) async fn destroy_rows(
     let look_up = async || volume.units(site).await;
     let units = site.until((LOSS, "looking up the map"), look_up).await?;
     let (mut rows, mut destroyed) = (survey::units(site), BTreeSet::new());
-    for _ in 0..site.rot.variety.destroyed_rows {
+    for _ in 0..site.rot().variety.destroyed_rows {
         let (key, position) = place_of(units[&random.index(units.len())]);
         // A second strike would flip the same bits back.
         if destroyed.iter().any(|(earlier, _)| *earlier == key) {

@@ -7,8 +7,8 @@ use hedgerow_admin::{ClusterStatus, Health};
 use hedgerow_protocol::NodeState;
 
 use super::LOSS;
-use super::site::{SECOND, Site};
 use crate::scenario::Failure;
+use crate::site::{SECOND, Site};
 
 /// Statuses that are asked for, ten a second, until every node answers. `settle` judges a slower
 /// start.

@@ -17,7 +17,6 @@ mod loss;
 mod memory;
 mod plan;
 mod restart;
-mod site;
 mod strikes;
 mod survey;
 mod volume;
@@ -30,10 +29,10 @@ use hedgerow_protocol::LOG_INDEX;
 
 pub use self::plan::Rotting;
 use self::plan::{Blackout, Finder};
-use self::site::{SECOND, Site, text};
 use self::volume::Volume;
 use crate::oracles::stuck;
 use crate::scenario::{Failure, Plan};
+use crate::site::{SECOND, Site, text};
 use crate::world::{Crash, DiskArea, PPM, World};
 
 /// The cold disks that are no clones.
@@ -47,7 +46,7 @@ const LOSS: &str = "rot-loss";
 impl Rotting {
     /// Starts the nodes of `plan`, and takes them through all steps.
     pub(crate) async fn run(self, world: &World, plan: &Plan) -> Result<(), Failure> {
-        let site = Site::start(world, plan, self);
+        let site = Site::start(world, plan, 0);
         let cluster = site.cluster.clone();
         crate::scenario::open_new_disks(&cluster).await?;
         let verdict = Box::pin(self.take_steps(site, plan.seed)).await;
@@ -68,6 +67,12 @@ impl Rotting {
             run.lose_units().await?;
         }
         run.lose_nodes().await
+    }
+}
+
+impl Site {
+    fn rot(&self) -> Rotting {
+        (self.cluster.plan().rot).expect("the plan has the class")
     }
 }
 
@@ -109,8 +114,8 @@ impl Run {
         };
         site.until(("formation", "turning rebalancing off"), hold_still)
             .await?;
-        let (scheme, mut cold) = (Some(site.rot.scheme), Vec::new());
-        let variety = site.rot.variety;
+        let (scheme, mut cold) = (Some(site.rot().scheme), Vec::new());
+        let variety = site.rot().variety;
         for (name, form) in [
             ("copies", (variety.copies, None, false)),
             ("packed-copies", (variety.copies, None, true)),
@@ -246,7 +251,7 @@ impl Run {
         self.warm_caches().await;
         let writer = self.busy.keep_busy(&self.site, &mut self.random).await?;
         strikes::strike_blobs(&self.site, &mut self.random);
-        if self.site.rot.strikes_pages {
+        if self.site.rot().strikes_pages {
             strikes::strike_pages(&self.site, &mut self.random);
         }
         // A store repairs from its own cache what that still has, and the rest from other stores.
@@ -254,7 +259,7 @@ impl Run {
             let share_ppm = [0, PPM / 2, PPM][self.random.index(3)];
             self.site.world.drop_caches(node, share_ppm);
         }
-        match self.site.rot.finder {
+        match self.site.rot().finder {
             Finder::Operator => {}
             Finder::Readers => self.read_cold_disks().await?,
             Finder::PeriodicScrub => {
@@ -351,7 +356,7 @@ impl Run {
     /// Empties all caches, takes away as many nodes as is tolerated, and reads everything.
     async fn lose_nodes(&mut self) -> Result<(), Failure> {
         let site = &self.site;
-        let losses = site.rot.tolerated_losses();
+        let losses = site.rot().tolerated_losses();
         for node in strikes::choose(site.cluster.indexes(), losses, &mut self.random) {
             site.note(&format!("node {node} is lost"));
             site.world.crash(node, Crash::POWER);

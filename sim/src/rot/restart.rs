@@ -7,11 +7,11 @@
 use hedgerow_disk::StreamTag;
 use hedgerow_env::Random;
 
-use super::site::{SECOND, Site};
 use super::strikes::{choose, flip};
 use super::{Run, SCRUB, summary, survey};
 use crate::oracles::replicas;
 use crate::scenario::Failure;
+use crate::site::{SECOND, Site};
 use crate::world::{Crash, DiskArea, NodeIndex, PPM};
 
 /// The kind of a Raft log's record that holds the vote (docs/format/raft-log.md).

@@ -11,8 +11,8 @@ use hedgerow_disk::{PAGE_BYTES, StreamTag};
 use hedgerow_env::{GroupId, Random};
 use hedgerow_node::Node;
 
-use super::site::Site;
 use super::survey::{self, Piece, Row};
+use crate::site::Site;
 use crate::world::{DiskArea, NodeIndex};
 
 /// One row of so many is struck. A blob of 1 MiB has 4 to 16, so most are damaged in several stores.

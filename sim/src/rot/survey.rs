@@ -10,8 +10,8 @@ use hedgerow_env::BlobName;
 use hedgerow_protocol::{BlobHeader, LOG_INDEX, decode};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::site::Site;
 use crate::scenario::JOURNAL_SEGMENT_PAGES;
+use crate::site::Site;
 use crate::world::{NodeIndex, World};
 
 /// The journal's own header of a record (docs/format/journal.md).

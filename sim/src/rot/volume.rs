@@ -19,9 +19,9 @@ use hedgerow_protocol::{
 use hedgerow_proxy::{IoError, VirtualDisk};
 
 use super::READS;
-use super::site::{SECOND, Site, text};
 use crate::oracles::map;
 use crate::scenario::Failure;
+use crate::site::{SECOND, Site, text};
 use crate::world::NodeIndex;
 
 pub(super) const BLOCK_BYTES: usize = 4_096;
@@ -72,11 +72,11 @@ impl Volume {
     ) -> Result<Self, Failure> {
         let ciphers = [Encryption::XChaCha20Poly1305, Encryption::Aes256Gcm];
         let services = if is_packed { 1 + random.below(3) } else { 0 };
-        let start = match site.rot.variety.spans_containers {
+        let start = match site.rot().variety.spans_containers {
             true => DEFAULT_CONTAINER_BYTES - offset_of(BLOCKS_BEFORE_BORDER),
             false => 0,
         };
-        let has_duplicates = site.rot.variety.has_duplicates && name == "packed-copies";
+        let has_duplicates = site.rot().variety.has_duplicates && name == "packed-copies";
         let spec = DiskSpec {
             name: name.into(),
             size_bytes: start + offset_of(BLOCKS),

@@ -156,6 +156,8 @@ classes! {
     Rot = "rot",
     /// Disks, shares and buckets are deleted, undeleted and purged, and expire from the trash.
     Trash = "trash",
+    /// A cluster that is over 80 % full loses a node, drains one or needs more copies. It takes the place of the usual workloads.
+    FullRebuild = "full-rebuild",
 }
 
 impl Class {
@@ -263,6 +265,7 @@ impl Class {
                 | Self::Mirror
                 | Self::LateWrites
                 | Self::Rot
+                | Self::FullRebuild
                 | Self::Trash
         )
     }

@@ -130,10 +130,12 @@ impl Manner {
     fn scenario(plan: &Plan) -> Self {
         let journal_bytes = plan.tunables.map_or(0, |tunables| tunables.journal_bytes());
         let roomy_bytes = (2 * journal_bytes).max(256 << 20);
+        let small_bytes = (plan.full_rebuild).map(|_| crate::full_rebuild::FullRebuild::POOL_BYTES);
+        let small_bytes = small_bytes.or(plan.aged.map(|aged| aged.pool_bytes));
         let plain = Self {
             first_number: 0,
             spares: 0,
-            pool_bytes: plan.aged.map_or(roomy_bytes, |aged| aged.pool_bytes),
+            pool_bytes: small_bytes.unwrap_or(roomy_bytes),
             // As many heartbeats to an election as by default.
             timing: GroupTiming {
                 heartbeat: Duration::from_millis(333),

@@ -8,6 +8,7 @@ use hedgerow_env::Random;
 use hedgerow_protocol::{PlacementRule, Policy};
 
 use crate::disaster::Disaster;
+use crate::full_rebuild::FullRebuild;
 use crate::mirror::Mirroring;
 use crate::rot::Rotting;
 use crate::world::{NodeIndex, TimedFault};
@@ -28,8 +29,8 @@ use super::{
 const INCIDENT_DRAWS_MAX: u64 = 8;
 /// Of so many seeds, one has the class `recover`, and one asks for `incidents`.
 const EXCLUSIVE_ONE_IN: u64 = 16;
-/// Of so many seeds, one has the class `rot` and two have `mirror`. They displace none of the first 20,
-/// which CI needs for other classes, and not the one that has `aged`.
+/// Of so many seeds, one has the class `rot`, one `full-rebuild` and two have `mirror`. They displace
+/// none of the first 20, which CI needs for other classes, and not the one that has `aged`.
 const LATE_CLASS_PERIOD: u64 = 32;
 /// Of so many mixed seeds without large operations, one has a first disk of many containers.
 const ONE_HAS_MANY_CONTAINERS_OF: u64 = 5;
@@ -54,6 +55,7 @@ impl Plan {
             ([], 1, _) => &[Class::Incidents],
             ([], 13, _) => &[Class::Recover],
             ([], _, 21) => &[Class::Rot],
+            ([], _, 25) => &[Class::FullRebuild],
             ([], _, 23 | 31) => &[Class::Mirror],
             _ => wanted,
         };
@@ -68,6 +70,9 @@ impl Plan {
         if wanted.contains(&Class::Rot) {
             return Rotting::draw(&mut stream(seed, 391)).plan(&plan);
         }
+        if wanted.contains(&Class::FullRebuild) {
+            return FullRebuild::draw(&mut stream(seed, 431)).plan(&plan);
+        }
         if wanted.contains(&Class::Mirror) {
             return Mirroring::draw(&mut stream(seed, 331)).plan(&plan);
         }
@@ -80,9 +85,7 @@ impl Plan {
     /// The plans of the seeds from 0 on that have the usual workloads.
     #[cfg(test)]
     pub(super) fn ordinary() -> impl Iterator<Item = Self> {
-        let is_ordinary =
-            |plan: &Self| plan.disaster.is_none() && plan.mirror.is_none() && plan.rot.is_none();
-        (0..).map(Self::draw).filter(is_ordinary)
+        (0..).map(Self::draw).filter(Self::has_usual_workloads)
     }
 
     fn draw_usual(seed: u64, wanted: &[Class]) -> Self {

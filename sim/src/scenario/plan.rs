@@ -271,6 +271,9 @@ pub struct Plan {
     /// Drives rot beneath their page caches. This takes the place of the usual workloads, faults and phases.
     #[serde(default)]
     pub rot: Option<Rotting>,
+    /// A full cluster needs more copies than fit. This takes the place of the usual workloads, faults and phases.
+    #[serde(default)]
+    pub full_rebuild: Option<crate::full_rebuild::FullRebuild>,
 }
 
 /// The fewest copies whose write quorum is that of `copies`.
@@ -357,6 +360,7 @@ impl Plan {
             erasure: Vec::new(),
             mirror: None,
             rot: None,
+            full_rebuild: None,
         }
     }
 
@@ -364,6 +368,14 @@ impl Plan {
     #[must_use]
     pub fn is_founder(&self, node: NodeIndex) -> bool {
         self.additions.iter().all(|addition| addition.node != node)
+    }
+
+    /// Whether it has no class that takes their place.
+    pub(crate) fn has_usual_workloads(&self) -> bool {
+        self.disaster.is_none()
+            && self.mirror.is_none()
+            && self.rot.is_none()
+            && self.full_rebuild.is_none()
     }
 
     /// Whether there are buckets or shares.

@@ -26,11 +26,6 @@ fn plans() -> Vec<Plan> {
     (0..SEEDS).map(Plan::draw).collect()
 }
 
-/// Whether the plan runs the usual workloads, and not a world of its own.
-fn is_usual(plan: &Plan) -> bool {
-    plan.disaster.is_none() && plan.mirror.is_none() && plan.rot.is_none()
-}
-
 fn strikes(plan: &Plan, is_it: impl Fn(&FaultAction) -> bool) -> bool {
     let mut faults = with_nested(&plan.faults).into_iter();
     faults.any(|fault| is_it(fault.action.innermost()))
@@ -78,7 +73,8 @@ fn has(plan: &Plan, class: Class) -> bool {
         Class::Recover => plan.disaster.is_some(),
         Class::Mirror => plan.mirror.is_some(),
         Class::Rot => plan.rot.is_some(),
-        _ if !is_usual(plan) => false,
+        Class::FullRebuild => plan.full_rebuild.is_some(),
+        _ if !plan.has_usual_workloads() => false,
         Class::RottenJournal => rots(plan, DiskArea::Journal),
         Class::RottenPages => rots(plan, DiskArea::Pages),
         Class::RottenSuperblock => rots(plan, DiskArea::Superblock),
@@ -204,7 +200,7 @@ const COMBINATIONS: [(&str, usize, Test); 10] = [
 #[test]
 fn the_default_draw_reaches_the_combinations_that_users_have() {
     let mut plans = plans();
-    plans.retain(is_usual);
+    plans.retain(Plan::has_usual_workloads);
     let counts = COMBINATIONS
         .map(|(name, least, has)| (name, least, plans.iter().filter(|it| has(it)).count()));
     let is_met = counts.iter().all(|(_, least, count)| count >= least);

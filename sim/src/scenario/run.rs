@@ -333,6 +333,10 @@ async fn live(world: &World, script: &Script, journal: &Journal) -> Told {
         journal.begins(world, "rot");
         return Told::new(world, Box::pin(rot.run(world, plan)).await, None);
     }
+    if let Some(rebuild) = plan.full_rebuild {
+        journal.begins(world, "full rebuild");
+        return Told::new(world, Box::pin(rebuild.run(world, plan)).await, None);
+    }
     if let Some(mirror) = &plan.mirror {
         let stages = Arc::clone(&journal.stages);
         return Told::new(world, mirror.run(world, plan, stages).await, None);

@@ -121,6 +121,9 @@ fn check_what_comes_last(plan: &Plan) -> Result<(), TapeError> {
     if let Some(problem) = plan.rot.and_then(|it| it.problem(plan)) {
         return Err(TapeError::field("plan.rot", problem));
     }
+    if let Some(problem) = plan.full_rebuild.and_then(|it| it.problem(plan)) {
+        return Err(TapeError::field("plan.full_rebuild", problem));
+    }
     if let Some(problem) = plan.mirror.as_ref().and_then(|it| it.problem(plan)) {
         return Err(TapeError::field("plan.mirror", problem));
     }
@@ -356,8 +359,8 @@ fn check_shape(script: &Script) -> Result<(), TapeError> {
     check_release("plan.release.level", plan.release)?;
     if let Some(level) = plan.formed_at_level {
         within("plan.formed_at_level", level, 1, OLDEST_SERVING_LEVEL - 1)?;
-        if plan.disaster.is_some() || plan.mirror.is_some() || plan.rot.is_some() {
-            let reason = "a plan with disaster, mirror or rot has no migration";
+        if !plan.has_usual_workloads() {
+            let reason = "a plan with disaster, mirror, rot or full_rebuild has no migration";
             return Err(TapeError::field("plan.formed_at_level", reason));
         }
     }

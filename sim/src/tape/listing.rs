@@ -25,7 +25,8 @@ pub fn describe(tape: &Tape) -> String {
     let exclusive = match (plan.disaster, &plan.mirror, plan.rot) {
         (Some(disaster), ..) => Some(disaster.text()),
         (_, Some(mirror), _) => Some(mirror.text()),
-        (.., rot) => rot.map(crate::rot::Rotting::text),
+        (.., Some(rot)) => Some(rot.text()),
+        _ => (plan.full_rebuild).map(crate::full_rebuild::FullRebuild::text),
     };
     let is_usual = exclusive.is_none();
     let mut text = exclusive.map_or_else(|| shape(plan), |text| text + &plan.knobs.text());

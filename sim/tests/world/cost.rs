@@ -30,3 +30,15 @@ fn a_new_disk_costs_what_the_table_says() {
 fn an_old_disk_a_share_and_a_rebuild_cost_what_the_table_says() {
     check(&["aged-write", "aged-read", "create-file", "rebuild"]);
 }
+
+#[test]
+fn a_disk_costs_the_same_beside_ten_times_as_many() {
+    check(&["disks", "deleted-disks", "snapshots", "clones"]);
+    check(&["tenants", "tokens", "keys"]);
+}
+
+#[test]
+fn a_bucket_or_a_share_costs_the_same_beside_ten_times_as_many() {
+    check(&["buckets", "objects", "deleted-objects"]);
+    check(&["shares", "files", "deleted-files"]);
+}

@@ -20,6 +20,8 @@ const AGED_SEEDS: Range<u64> = 1..3;
 const MIRROR_SEEDS: Range<u64> = 0..3;
 /// Those that run with the class `rot`, which none of the usual ones draws.
 const ROT_SEEDS: Range<u64> = 0..3;
+/// The same for the class `full-rebuild`.
+const FULL_SEEDS: Range<u64> = 0..2;
 /// The seeds of `--long`, within which each sampled mutant has to die. One that one seed in eight
 /// kills survives them with a probability of (7/8)^100, about 2e-6.
 pub(crate) const SEEDS: Range<u64> = 0..100;
@@ -155,7 +157,8 @@ fn sweep_with(usual: Range<u64>, mirror: Range<u64>) -> anyhow::Result<Tally> {
     let aged = all_pass("ci-aged", AGED_SEEDS, &["--with", "aged"])?;
     let mirror = all_pass("ci-mirror", mirror, &["--with", "mirror", "--sent"])?;
     let rot = all_pass("ci-rot", ROT_SEEDS, &["--with", "rot", "--sent"])?;
-    let sweeps = [usual, aged, mirror, rot];
+    let full = all_pass("ci-full", FULL_SEEDS, &["--with", "full-rebuild", "--sent"])?;
+    let sweeps = [usual, aged, mirror, rot, full];
     let mut tally = Tally {
         passed: sweeps.iter().map(|it| it.passed).sum(),
         failed: sweeps.iter().map(|it| it.failures.len()).sum(),

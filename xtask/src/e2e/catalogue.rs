@@ -4,9 +4,9 @@ use super::{
     Scenario, admin, aged, alerts, ansible, api, applications, backup, cache, chap, checks, closed,
     corruption, counter, dead_host, dev, doctor, drivers, drives, erasure, guards, install, kms,
     late_import, late_writes, lifecycle, loss, memory, metrics, mirror, nbd, nfs, nodes, nvme,
-    old_store, overwrite, ownership, pair, paths, pools, process, proxmox, rack, rot, s3, scrub,
-    secure, services, settings, snapshots, sole_holder, space, suites, swift, tenants, tiers,
-    trash, ui, unsynced, volumes,
+    old_store, overwrite, ownership, pair, paths, pools, pressure, process, proxmox, rack, rot, s3,
+    scrub, secure, services, settings, snapshots, sole_holder, space, suites, swift, tenants,
+    tiers, trash, ui, unsynced, volumes,
 };
 use crate::ci::Tool;
 use crate::jepsen;
@@ -217,6 +217,10 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("memory", memory::tell)
         .claims("nodes with the least `memory` keep to it under fio, qemu and rclone at once")
         .covers("xtask/src/e2e/memory.rs core/env/ runtime/ net/ gateways/http/"),
+    Scenario::new("pressure", pressure::tell)
+        .claims("silent connections, a speed limit and bulk deletions hurt no other client of a small node")
+        .covers("xtask/src/e2e/pressure.rs core/env/src/gate.rs core/env/src/client_memory/ \
+             gateways/http/"),
     Scenario::new("overwrite", overwrite::tell)
         .claims("fio overwrites and verifies a cluster that is 80 % live, through snapshots and a crash")
         .covers("xtask/src/e2e/overwrite.rs disk/ core/proxy/src/write/ core/proxy/src/compaction/").heavy(),

@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, Node};
 use crate::run::Background;
 
 /// The least that a node accepts.
-const MEMORY_MIB: u64 = 128;
+pub(super) const MEMORY_MIB: u64 = 128;
 /// Only bounds a hang.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(240);
 /// Objects that are uploaded, and then downloaded, all at once.
@@ -81,7 +81,7 @@ fn push(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// The most that the node has had resident.
-fn peak_mib(node: &Node) -> anyhow::Result<u64> {
+pub(super) fn peak_mib(node: &Node) -> anyhow::Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid()?))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kib = line.and_then(|line| line.split_whitespace().next());

@@ -48,6 +48,7 @@ mod pair;
 mod paths;
 mod pools;
 mod power;
+mod pressure;
 mod process;
 mod proxmox;
 pub(crate) mod qemu;

@@ -4,8 +4,11 @@
 //! group gets two thirds, two get two fifths each, and a slow one always leaves room. A group that
 //! holds nothing goes before all others, in order of arrival, so none starves.
 //!
-//! Invariant: streams never keep other requests from a third of the pool. It is overdrawn only for
-//! that, when it has shrunk under running streams, and by one request that is larger than a third,
+//! Requests under speed limits may hold their memory for long. All of them together hold no more than
+//! stays free, and one group no more than they could still take. So one gets a third, and all a half.
+//!
+//! Invariant: streams and limited requests never keep others from a third of the pool. It is overdrawn
+//! only for that, when it has shrunk under running ones, and by one request that is larger than a third,
 //! which starts once a third is free.
 
 use std::collections::BTreeMap;
@@ -17,13 +20,20 @@ use std::task::Waker;
 use super::stalls::Progress;
 use super::{Account, CONNECTION_BYTES, Grant, Shared, Source, locked};
 
-/// Accounts that count as one.
+/// Whether a request may wait for a speed limit while it holds its memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Class {
+    Unlimited,
+    Limited,
+}
+
+/// Accounts that count as one, in each [`Class`].
 #[derive(Default)]
 pub(super) struct Group {
-    pool_held: AtomicU64,
+    pool_held: [AtomicU64; 2],
     pub(super) reserve_held: AtomicU64,
     /// The last pass over the queue in which one of its claims had to wait.
-    blocked_in_pass: AtomicU64,
+    blocked_in_pass: [AtomicU64; 2],
     /// While it holds nothing, it need not wait.
     may_overdraw: bool,
 }
@@ -36,8 +46,8 @@ impl Group {
         }
     }
 
-    fn is_empty(&self) -> bool {
-        self.pool_held.load(SeqCst) == 0
+    fn held(&self, class: Class) -> u64 {
+        self.pool_held[class as usize].load(SeqCst)
     }
 }
 
@@ -52,16 +62,19 @@ pub(super) struct Queue {
 
 struct Waiter {
     group: Arc<Group>,
+    class: Class,
     progress: Arc<Progress>,
     bytes: u64,
     waker: Option<Waker>,
 }
 
 impl Queue {
-    /// Whether any connection but that of `progress` waits.
-    pub(super) fn has_other_than(&self, progress: &Arc<Progress>) -> bool {
-        let mut waiters = self.waiting.values();
-        waiters.any(|waiter| !Arc::ptr_eq(&waiter.progress, progress))
+    /// Whether any connection but that of `progress` waits for what that holds. Limited requests wait
+    /// for each other, unless `is_crowded`.
+    pub(super) fn has_other_than(&self, progress: &Arc<Progress>, is_crowded: bool) -> bool {
+        let hinders_limited = is_crowded || progress.is_limited.load(Relaxed);
+        let mut others = (self.waiting.values()).filter(|it| !Arc::ptr_eq(&it.progress, progress));
+        others.any(|waiter| waiter.class == Class::Unlimited || hinders_limited)
     }
 }
 
@@ -71,44 +84,104 @@ impl Shared {
         self.limit_bytes - self.reserve_bytes() - connections.min(self.limit_bytes / 2)
     }
 
-    /// New connections shrink the pool, and running streams cannot give memory back. What they hold
-    /// beyond two thirds therefore counts only against themselves.
-    fn pool_bytes_for(&self, group: &Group) -> u64 {
-        let (pool, lasting) = (self.pool_bytes(), [&*self.streams, &*self.spare]);
-        if lasting.iter().any(|one| std::ptr::eq(*one, group)) {
-            return pool;
-        }
-        let held: u64 = lasting.iter().map(|one| one.pool_held.load(SeqCst)).sum();
-        pool.max(held + pool / 3)
+    /// Whether requests without a speed limit hold a third of the pool.
+    pub(super) fn is_crowded(&self) -> bool {
+        let limited = self.limited_held.load(SeqCst);
+        self.pool_used.load(SeqCst).saturating_sub(limited) >= self.pool_bytes() / 3
     }
 
-    fn take_if(&self, group: &Group, bytes: u64, is_enough: impl Fn(u64) -> bool) -> bool {
-        let pool = self.pool_bytes_for(group);
+    pub(super) fn transfer(&self, (from, to): (&Group, &Group), class: Class, bytes: u64) {
+        to.pool_held[class as usize].fetch_add(bytes, SeqCst);
+        from.pool_held[class as usize].fetch_sub(bytes, SeqCst);
+        self.serve_waiting();
+    }
+
+    /// New connections shrink the pool, and running streams and limited requests cannot give memory
+    /// back. What they hold beyond two thirds therefore counts only against themselves.
+    fn pool_bytes_for(&self, group: &Group, class: Class) -> u64 {
+        let pool = self.pool_bytes();
+        let lasting = [&*self.streams, &*self.limited_streams, &*self.spare];
+        let limited = self.limited_held.load(SeqCst);
+        let is_lasting = match class {
+            Class::Unlimited => lasting.iter().any(|one| std::ptr::eq(*one, group)),
+            Class::Limited => limited > 0,
+        };
+        if is_lasting {
+            return pool;
+        }
+        let held: u64 = lasting.iter().map(|one| one.held(Class::Unlimited)).sum();
+        pool.max(held + limited + pool / 3)
+    }
+
+    fn take_if(
+        &self,
+        (group, class): (&Group, Class),
+        bytes: u64,
+        is_enough: impl Fn(u64) -> bool,
+    ) -> bool {
+        let pool = self.pool_bytes_for(group, class);
         let take = |used: u64| is_enough(pool.saturating_sub(used)).then_some(used + bytes);
         let is_taken = self.pool_used.try_update(SeqCst, SeqCst, take).is_ok();
         if is_taken {
-            group.pool_held.fetch_add(bytes, SeqCst);
+            group.pool_held[class as usize].fetch_add(bytes, SeqCst);
+            if class == Class::Limited {
+                self.limited_held.fetch_add(bytes, SeqCst);
+            }
         }
         is_taken
     }
 
-    /// Takes `bytes` if the group then holds at most twice what stays free.
-    pub(super) fn take_surplus(&self, group: &Group, bytes: u64) -> bool {
-        let held = group.pool_held.load(SeqCst) + bytes;
-        self.take_if(group, bytes, |free| held <= 2 * free.saturating_sub(bytes))
+    /// Takes `bytes` if enough stays free for other groups.
+    pub(super) fn take_surplus(&self, group: &Group, class: Class, bytes: u64) -> bool {
+        let (before, limited) = (group.held(class), self.limited_held.load(SeqCst));
+        let left_min = match class {
+            Class::Unlimited => (before + bytes).div_ceil(2),
+            Class::Limited if before == 0 => limited + bytes,
+            Class::Limited => limited + bytes + before + bytes,
+        };
+        self.take_if((group, class), bytes, |free| {
+            free.saturating_sub(bytes) >= left_min
+        })
+    }
+
+    /// Whether a claim goes before those of groups that hold some. All limited ones count as one here.
+    fn goes_first(&self, group: &Group, class: Class) -> bool {
+        match class {
+            Class::Limited if !group.may_overdraw => self.limited_held.load(SeqCst) == 0,
+            _ => group.held(class) == 0,
+        }
+    }
+
+    /// Whether a request of `class` would pass one that waits. Limited ones may be passed by others.
+    pub(super) fn has_queue(&self, class: Class) -> bool {
+        let waiting = match class {
+            Class::Unlimited => &self.waiting_unlimited,
+            Class::Limited => &self.waiting,
+        };
+        waiting.load(SeqCst) > 0
+    }
+
+    fn count_out(&self, class: Class) {
+        self.waiting.fetch_sub(1, SeqCst);
+        (self.waiting_unlimited).fetch_sub(usize::from(class == Class::Unlimited), SeqCst);
     }
 
     /// Takes `bytes` if the group may have them, whoever else waits.
-    pub(super) fn take_pool(&self, group: &Group, bytes: u64) -> bool {
-        if !group.is_empty() {
-            return self.take_surplus(group, bytes);
+    pub(super) fn take_pool(&self, group: &Group, class: Class, bytes: u64) -> bool {
+        if !self.goes_first(group, class) {
+            return self.take_surplus(group, class, bytes);
         }
         let needed = bytes.min(self.pool_bytes() / 3);
-        self.take_if(group, bytes, |free| group.may_overdraw || free >= needed)
+        self.take_if((group, class), bytes, |free| {
+            group.may_overdraw || free >= needed
+        })
     }
 
-    pub(super) fn release_pool(&self, group: &Group, bytes: u64) {
-        group.pool_held.fetch_sub(bytes, SeqCst);
+    pub(super) fn release_pool(&self, group: &Group, class: Class, bytes: u64) {
+        group.pool_held[class as usize].fetch_sub(bytes, SeqCst);
+        if class == Class::Limited {
+            self.limited_held.fetch_sub(bytes, SeqCst);
+        }
         self.pool_used.fetch_sub(bytes, SeqCst);
         self.serve_waiting();
     }
@@ -126,16 +199,18 @@ impl Shared {
     fn serve(&self, queue: &mut Queue) -> Vec<Waker> {
         let mut wakers = Vec::new();
         let mut grant = |waiter: &mut Waiter| {
-            let is_taken = self.take_pool(&waiter.group, waiter.bytes);
+            let is_taken = self.take_pool(&waiter.group, waiter.class, waiter.bytes);
             if is_taken {
-                self.waiting.fetch_sub(1, SeqCst);
+                self.count_out(waiter.class);
                 wakers.extend(waiter.waker.take());
             }
             is_taken
         };
         let mut is_full = false;
         queue.waiting.retain(|_, waiter| {
-            if !waiter.group.is_empty() || (is_full && !waiter.group.may_overdraw) {
+            if !self.goes_first(&waiter.group, waiter.class)
+                || (is_full && !waiter.group.may_overdraw)
+            {
                 return true;
             }
             let is_granted = grant(waiter);
@@ -145,10 +220,15 @@ impl Shared {
         if !is_full {
             queue.passes += 1;
             let pass = queue.passes;
+            // A limited group that holds nothing is passed by no other limited one, or it could starve.
+            let mut is_limited_full = false;
             queue.waiting.retain(|_, waiter| {
-                let stays = waiter.group.blocked_in_pass.load(Relaxed) == pass || !grant(waiter);
+                let (class, is_limited) = (waiter.class, waiter.class == Class::Limited);
+                let is_blocked = waiter.group.blocked_in_pass[class as usize].load(Relaxed) == pass;
+                let stays = is_blocked || is_limited && is_limited_full || !grant(waiter);
                 if stays {
-                    waiter.group.blocked_in_pass.store(pass, Relaxed);
+                    waiter.group.blocked_in_pass[class as usize].store(pass, Relaxed);
+                    is_limited_full |= is_limited && waiter.group.held(class) == 0;
                 }
                 stays
             });
@@ -160,6 +240,7 @@ impl Shared {
 /// A place in the queue, until it is dropped.
 pub(super) struct Claim<'a> {
     account: &'a Account,
+    class: Class,
     bytes: u64,
     /// `None` once its grant has been collected.
     number: Option<u64>,
@@ -167,9 +248,10 @@ pub(super) struct Claim<'a> {
 
 impl<'a> Claim<'a> {
     pub(super) fn enter(account: &'a Account, bytes: u64) -> Self {
-        let holder = &*account.0;
+        let (holder, class) = (&*account.0, account.class());
         let waiter = Waiter {
             group: Arc::clone(&holder.group),
+            class,
             progress: Arc::clone(&holder.progress),
             bytes,
             waker: None,
@@ -180,11 +262,14 @@ impl<'a> Claim<'a> {
             let number = queue.next;
             queue.waiting.insert(number, waiter);
             holder.shared.waiting.fetch_add(1, SeqCst);
+            let unlimited = usize::from(class == Class::Unlimited);
+            holder.shared.waiting_unlimited.fetch_add(unlimited, SeqCst);
             Some(number)
         };
         holder.shared.serve_waiting();
         Self {
             account,
+            class,
             bytes,
             number,
         }
@@ -198,7 +283,7 @@ impl<'a> Claim<'a> {
             return None;
         }
         self.number = None;
-        Some(self.account.grant(Source::Pool, self.bytes))
+        Some(self.account.grant(Source::Pool(self.class), self.bytes))
     }
 }
 
@@ -208,10 +293,12 @@ impl Drop for Claim<'_> {
         let holder = &*self.account.0;
         let waiter = locked(&holder.shared.queue).waiting.remove(&number);
         if waiter.is_some() {
-            holder.shared.waiting.fetch_sub(1, SeqCst);
+            holder.shared.count_out(self.class);
             holder.shared.serve_waiting();
         } else {
-            holder.shared.release_pool(&holder.group, self.bytes);
+            holder
+                .shared
+                .release_pool(&holder.group, self.class, self.bytes);
         }
     }
 }

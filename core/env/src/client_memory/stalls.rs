@@ -42,6 +42,8 @@ pub enum Direction {
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) held: AtomicU64,
+    /// Whether its last grant was for a request under a speed limit.
+    pub(super) is_limited: AtomicBool,
     /// Since the last check.
     transferred: AtomicU64,
     is_awaited: [AtomicBool; 2],
@@ -98,7 +100,7 @@ impl Shared {
     pub(super) fn evict_stalled(&self) {
         let stalled = locked(&self.stalls).check(self.clock.now());
         for progress in stalled {
-            let is_in_the_way = locked(&self.queue).has_other_than(&progress);
+            let is_in_the_way = locked(&self.queue).has_other_than(&progress, self.is_crowded());
             if is_in_the_way && !progress.is_evicted.swap(true, SeqCst) {
                 self.evictions.fetch_add(1, Relaxed);
                 progress.waker.wake();

@@ -54,6 +54,14 @@ fn poll<T>(future: Pin<&mut (impl Future<Output = T> + ?Sized)>) -> Option<T> {
     }
 }
 
+/// As many sessions as one listener gets.
+fn connect_all(memory: &ClientMemory) -> Vec<(crate::Slot, Account)> {
+    let gate = memory.gate(GateLimits::total(usize::MAX));
+    let slots = std::iter::from_fn(|| gate.admit([10, 0, 0, 1].into()).ok());
+    let sessions = slots.inspect(crate::Slot::prove);
+    sessions.map(|slot| (slot, memory.connect())).collect()
+}
+
 fn take_all(account: &Account, bytes: u64) -> Vec<Grant> {
     std::iter::from_fn(|| account.try_take(bytes)).collect()
 }
@@ -107,7 +115,7 @@ fn streams_leave_room_also_when_later_connections_shrink_the_pool() {
     let (memory, _) = budget();
     let _streams = take_all(&memory.account().for_streams(), MIB);
     let _ahead: Vec<Grant> = std::iter::from_fn(|| memory.spare(MIB)).collect();
-    let _open: Vec<Account> = (0..).map_while(|open| memory.connect(open)).collect();
+    let _open = connect_all(&memory);
     assert!(memory.account().for_streams().try_take(MIB).is_none());
     assert!(memory.account().try_take(2 * LIMIT).is_some());
     assert_eq!(fill(&memory).len(), 1);
@@ -116,9 +124,10 @@ fn streams_leave_room_also_when_later_connections_shrink_the_pool() {
 #[test]
 fn connections_take_half_and_every_listener_gets_some() {
     let (memory, _) = budget();
-    let open: Vec<Account> = (0..).map_while(|open| memory.connect(open)).collect();
+    let open = connect_all(&memory);
     assert_eq!(memory.usage().used_bytes, LIMIT / 2);
-    assert!(memory.connect(0).is_some());
+    let other = memory.gate(GateLimits::total(usize::MAX));
+    assert!(other.admit([10, 0, 0, 1].into()).is_ok());
     assert_eq!(fill(&memory).len(), 4);
     drop(open);
     assert_eq!(memory.usage().connections, 0);
@@ -127,7 +136,7 @@ fn connections_take_half_and_every_listener_gets_some() {
 #[test]
 fn only_a_client_that_stalls_while_another_waits_is_evicted() {
     let (memory, clock) = budget();
-    let accounts = [(); 4].map(|()| memory.connect(0).unwrap());
+    let accounts = [(); 4].map(|()| memory.connect());
     let _held = accounts.each_ref().map(|one| one.try_take(MIB).unwrap());
     let [silent, trickling, slow, _served_slowly] = &accounts;
     let (_rest, other) = (fill(&memory), memory.account());
@@ -190,4 +199,62 @@ fn the_limit_holds_and_every_request_is_served() {
         let usage = memory.usage();
         assert_eq!((usage.used_bytes, usage.waiting), (0, 0));
     }
+}
+
+fn limited(memory: &ClientMemory) -> Account {
+    let account = memory.account();
+    account.set_limited(true);
+    account
+}
+
+#[test]
+fn all_limited_requests_together_leave_half_of_the_pool() {
+    let (memory, _) = budget();
+    let pool = LIMIT / 4 * 3;
+    let first = take_all(&limited(&memory), MIB);
+    assert_eq!(first.len() as u64, pool / 3 / MIB);
+    let others = Vec::from_iter((0..100).map(|_| take_all(&limited(&memory), MIB)));
+    assert!(!others[0].is_empty(), "one leaves room for another");
+    assert_eq!(memory.usage().used_bytes, pool / 2);
+
+    let slow = limited(&memory);
+    let mut waiting = pin!(slow.take(MIB));
+    assert!(poll(waiting.as_mut()).is_none());
+    assert!(memory.spare(MIB).is_some() && memory.spare_limited(MIB).is_none());
+    assert_eq!(
+        take_all(&memory.account(), MIB).len() as u64,
+        pool / 3 / MIB
+    );
+    drop(first);
+    assert!(poll(waiting.as_mut()).is_some());
+}
+
+#[test]
+fn a_huge_limited_request_leaves_others_a_third_and_does_not_starve() {
+    let (memory, _) = budget();
+    let (small, large) = (limited(&memory), limited(&memory));
+    let held = small.try_take(MIB).unwrap();
+    let mut waiting = pin!(large.take(2 * LIMIT));
+    assert!(poll(waiting.as_mut()).is_none());
+    assert!(small.try_take(MIB).is_none(), "it would pass the large one");
+    drop(held);
+    let _huge = poll(waiting.as_mut()).unwrap();
+    assert!(memory.account().try_take(MIB).is_some());
+}
+
+#[test]
+fn expansions_never_wait_and_one_at_a_time_exceeds_the_budget() {
+    let (memory, _) = budget();
+    let grow = |expansion: &mut Expansion| (0..1000).try_for_each(|_| expansion.add(1 << 20));
+    let (mut first, mut second) = (memory.expansion(), memory.expansion());
+    assert_eq!(
+        (grow(&mut first), grow(&mut second)),
+        (Ok(()), Err(NoMemory))
+    );
+    assert!(memory.account().try_take(MIB).is_some());
+    drop((first, second));
+    let mut third = memory.expansion();
+    assert_eq!(grow(&mut third), Ok(()));
+    third.remove(1000 << 20);
+    assert_eq!(memory.usage().used_bytes, 0);
 }

@@ -81,6 +81,32 @@ macro_rules! catalogue_with_hosts {
         JournalCountsAsUsed = "journal-counts-as-used",
         /// A store takes a blob of a write log although it has no room to drain its logs.
         LogOutgrowsDrain = "log-outgrows-drain",
+        /// A move begins although it fills its pool past the limit.
+        FillLimitIgnored = "fill-limit-ignored",
+        /// A store tells a shard nothing of what other shards have on their way to it.
+        OtherClaimsIgnored = "other-claims-ignored",
+        /// A shard does not count the fills that it has begun against a pool's room.
+        FillsNotClaimed = "fills-not-claimed",
+        /// The fill limit holds back the rebuild of data that one more loss would destroy.
+        LastCopyWaitsForRoom = "last-copy-waits-for-room",
+        /// A shard that waits for room does not ask the stores again.
+        RoomNotAskedAgain = "room-not-asked-again",
+        /// A new connection may end one whose client has logged in.
+        SessionDisplaced = "session-displaced",
+        /// A new connection ends the oldest unproven one, whichever address has most.
+        OldestOfAllDisplaced = "oldest-of-all-displaced",
+        /// Requests that wait for speed limits may hold as much memory as any others.
+        LimitedHoldsAll = "limited-holds-all",
+        /// A piece of a transfer fails when it has waited too long for a speed limit.
+        LimitCutsTransfer = "limit-cuts-transfer",
+        /// A node gets only the changes that the root still has, although it has missed earlier ones.
+        ListGapUnnoticed = "list-gap-unnoticed",
+        /// A change of a disk's access rules is left out of the changes of the list.
+        RuleChangeNotListed = "rule-change-not-listed",
+        /// A node that is full of buckets or shares evicts one although another node has room.
+        FullNodeEvicts = "full-node-evicts",
+        /// The report on a clone does not look at its ancestors' containers.
+        ReportOmitsAncestors = "report-omits-ancestors",
     }};
 }
 

@@ -342,6 +342,10 @@ impl BlobStore for DiskStore {
         }
     }
 
+    fn space(&self) -> hedgerow_protocol::PoolSpace {
+        self.shared.store.space()
+    }
+
     fn stopped(&self) -> BoxFuture<'static, StoreFault> {
         let store = self.shared.store.clone();
         Box::pin(async move { stopped(store.stopped().await) })

@@ -19,6 +19,10 @@ use super::format::rows::Row;
 
 /// What an entry costs beside its row.
 const ENTRY_BYTES: usize = 128;
+/// About what a stored reply costs.
+const REPLY_BYTES: usize = 384;
+/// A node affords so many whatever its memory: the own and the inherited ones of one share.
+const REPLIES_MIN: usize = 8192;
 /// Entries that one call of [`RowCache::evict`] looks at, so that no request waits for long.
 const EVICTION_STEPS_MAX: usize = 4096;
 
@@ -30,6 +34,8 @@ struct Totals {
     bytes_max: usize,
     bytes: AtomicUsize,
     caches: AtomicUsize,
+    /// The stored replies of all shares.
+    replies: AtomicUsize,
 }
 
 impl FileCaches {
@@ -45,7 +51,18 @@ impl FileCaches {
             bytes_max,
             bytes: AtomicUsize::new(0),
             caches: AtomicUsize::new(0),
+            replies: AtomicUsize::new(0),
         }))
+    }
+
+    /// Notes that a share had `before` replies and has `after` now. Returns how many it may keep if
+    /// the shares' replies take more than half as much as their rows may.
+    pub(super) fn count_replies(&self, before: usize, after: usize) -> Option<usize> {
+        let totals = &self.0;
+        totals.replies.fetch_add(after, Relaxed);
+        let all = totals.replies.fetch_sub(before, Relaxed) - before;
+        let affordable = (totals.bytes_max / 2 / REPLY_BYTES).max(REPLIES_MIN);
+        (all > affordable).then(|| affordable / totals.caches.load(Relaxed).max(1))
     }
 }
 

@@ -128,6 +128,11 @@ impl FileSystem {
         self.0.is_idle()
     }
 
+    /// Drops the stored replies that are old, if the node has too many. Call it now and then.
+    pub fn trim_replies(&self, now: hedgerow_env::Instant) {
+        self.0.state().replies.trim(now);
+    }
+
     /// The totals, once they have been read.
     #[must_use]
     pub fn usage(&self) -> Option<ShareUsage> {

@@ -151,6 +151,8 @@ pub struct Share {
     pub exports: Vec<Export>,
     /// What those exports demand of a connection.
     pub tls: ShareTls,
+    /// Whether it has a speed limit.
+    pub is_limited: bool,
 }
 
 /// What the exports of a share demand of a connection.

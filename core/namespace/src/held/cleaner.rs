@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ContainerIndex, Knob};
 use hedgerow_protocol::{ObjectError, RowChange, SCAN_ROWS_MAX, Stamp, TRANSACTION_ROWS_MAX};
@@ -22,6 +23,8 @@ use crate::format::records::{Extent, Freed, Garbage, Manifest, PartRecord, read}
 const GATHER_PAUSE: Duration = Duration::from_millis(500);
 /// Partitions whose garbage one round frees.
 const PARTITIONS_AT_ONCE: usize = 16;
+/// Uploads whose parts one round frees at a time.
+const UPLOADS_AT_ONCE: usize = 8;
 /// Rows of one page of garbage or of parts.
 const PAGE_ROWS: usize = SCAN_ROWS_MAX as usize;
 /// Rows of one page of a sweep, which reads one page beyond its arena.
@@ -72,6 +75,8 @@ impl Holder {
         let mut backoff = BACKOFF;
         while self.is_serving() {
             let cleaning = async {
+                // In this order, as expiry takes them.
+                let _round = self.round().await;
                 let _entered = self.enter().await?;
                 self.clean().await
             };
@@ -149,6 +154,9 @@ impl Holder {
     }
 
     async fn free_partitions(&self, partitions: &[ContainerIndex]) -> Result<(), ObjectError> {
+        if partitions.is_empty() {
+            return Ok(());
+        }
         let scans = partitions.iter().map(|one| self.unpinned_garbage(*one));
         let found = run_all(scans.collect()).await?;
         let (mut doomed, mut uploads) = (Vec::new(), Vec::new());
@@ -166,7 +174,9 @@ impl Holder {
             }
         }
         self.free(doomed).await?;
-        run_all(uploads).await.map(drop)
+        // Each reads pages of parts, so only a few run at once.
+        let freed = stream::iter(uploads).buffered(UPLOADS_AT_ONCE);
+        freed.collect::<Vec<_>>().await.into_iter().collect()
     }
 
     /// About a page of the garbage that no reader needs. The partition is dirty if there is more.

@@ -25,6 +25,10 @@ use crate::format::records::{Totals, damaged, read};
 
 /// Events that a pass reads of a partition. One transaction removes them, and changes the totals.
 const PAGE_ROWS: usize = TRANSACTION_ROWS_MAX / 2;
+/// About what those events take, with their keys.
+const PAGE_BYTES: u64 = 96 << 10;
+/// The same while the node is short of memory.
+const SHORT_PAGE_ROWS: usize = 4;
 /// Requests that one bucket has in flight to one destination.
 const POSTS_AT_ONCE: usize = 16;
 /// Events collect for this long after a pass, so that many share a scan and a transaction.
@@ -81,7 +85,15 @@ impl Holder {
     }
 
     async fn run_pass(&self, name: &str, pass: &mut Pass) -> Result<(), String> {
-        self.read_spans(name, pass).await;
+        // Posts take long, so a pass holds no round. Without memory to spare it is short instead.
+        let partitions = pass.unread.len() as u64;
+        let spare = self.env.client_memory().spare(partitions * PAGE_BYTES);
+        let rows = if spare.is_some() {
+            PAGE_ROWS
+        } else {
+            SHORT_PAGE_ROWS
+        };
+        self.read_spans((name, rows), pass).await;
         self.outbox
             .with(|outbox| outbox.set_oldest(name, pass.oldest()));
         let settings = self.outbox.with(|outbox| Arc::clone(&outbox.settings));
@@ -115,10 +127,10 @@ impl Holder {
     }
 
     /// Reads a page of each span. A partition that cannot be read holds no other back.
-    async fn read_spans(&self, name: &str, pass: &mut Pass) {
+    async fn read_spans(&self, (name, rows): (&str, usize), pass: &mut Pass) {
         let mut reads = Vec::new();
         for span in std::mem::take(&mut pass.unread) {
-            reads.push(async move { Ok((span, self.read_events(name, span).await)) });
+            reads.push(async move { Ok((span, self.read_events(name, (span, rows)).await)) });
         }
         for (span, page) in run_all(reads).await.unwrap_or_default() {
             match page {
@@ -139,10 +151,10 @@ impl Holder {
     async fn read_events(
         &self,
         name: &str,
-        span: Span,
+        (span, rows): (Span, usize),
     ) -> Result<(Vec<Queued>, Option<Span>), ObjectError> {
         let (prefix, from) = (keys::events_of(name), keys::event(name, span.first));
-        let page = self.rows(span.partition, &prefix, from, PAGE_ROWS).await?;
+        let page = self.rows(span.partition, &prefix, from, rows).await?;
         let mut events = Vec::new();
         for (row, value) in page.rows {
             let (_, stamp) = keys::parse_event(&row).ok_or_else(|| damaged("an event's key"))?;

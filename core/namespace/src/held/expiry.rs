@@ -120,7 +120,7 @@ impl Holder {
                 let due: Vec<_> = self.schedule.with(|schedule| {
                     (schedule.indexed.extract_if(.., |_, due| *due <= now)).collect()
                 });
-                let mut steps = Vec::new();
+                let (_round, mut steps) = (self.round().await, Vec::new());
                 for (partition, due) in due {
                     steps.push(async move {
                         let expired = self.expire_indexed(partition).await;
@@ -221,18 +221,19 @@ impl Holder {
         self.schedule.with(|schedule| *schedule.rules == *rules)
     }
 
-    /// The next page of a scan for `rules`, after a pause; `None` at its end.
+    /// The next page of a scan for `rules` with its round, after a pause; `None` at its end.
     async fn next_page(
         &self,
         partition: ContainerIndex,
         (prefix, next): (&Bytes, &mut Option<Bytes>),
         rules: &[ExpiryRule],
-    ) -> Result<Option<Vec<(Bytes, Bytes)>>, ObjectError> {
+    ) -> Result<Option<(Vec<(Bytes, Bytes)>, tokio::sync::SemaphorePermit<'_>)>, ObjectError> {
         let is_possible = prefix.len() <= OBJECT_KEY_BYTES_MAX + 1;
         let Some(from) = next.take_if(|_| is_possible && self.are_in_force(rules)) else {
             return Ok(None);
         };
         self.pause(PAGE_PAUSE).await;
+        let round = self.round().await;
         if !self.is_serving() {
             return Err(holder_gone());
         }
@@ -240,7 +241,7 @@ impl Holder {
             .rows(partition, prefix, from, Knob::ExpiryPage.of(PAGE_ROWS))
             .await?;
         *next = page.next;
-        Ok(Some(page.rows))
+        Ok(Some((page.rows, round)))
     }
 
     async fn scan_versions(
@@ -255,7 +256,9 @@ impl Holder {
         let (prefix, mut next) = (Table::Version.named(&prefix), Some(Bytes::new()));
         // The key that the scan is in, its noncurrent versions so far, and its marker if that is due.
         let (mut last_key, mut noncurrent, mut marker) = (String::new(), 0, None);
-        while let Some(rows) = (self.next_page(partition, (&prefix, &mut next), rules)).await? {
+        while let Some((rows, _round)) =
+            (self.next_page(partition, (&prefix, &mut next), rules)).await?
+        {
             let (now, mut deletions, mut markers) =
                 (self.env.cluster_time().earliest, Vec::new(), Vec::new());
             for (row, value) in rows {
@@ -322,7 +325,9 @@ impl Holder {
             return Ok(());
         };
         let (prefix, mut next) = (Table::Upload.named(&prefix), Some(Bytes::new()));
-        while let Some(rows) = (self.next_page(partition, (&prefix, &mut next), rules)).await? {
+        while let Some((rows, _round)) =
+            (self.next_page(partition, (&prefix, &mut next), rules)).await?
+        {
             for (row, value) in rows {
                 let (key, upload): (_, UploadRecord) = (read_object_key(&row)?, read(&value)?);
                 let is_due = rules::is_upload_due(

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use hedgerow_env::Env;
 use hedgerow_protocol::{Digest, ObjectError, digest};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 
 use super::shared::Shared;
 use crate::format::records::{Newest, Version, read};
@@ -21,9 +21,13 @@ const GENERATION_BYTES: usize = 8 << 20;
 const ENTRY_BYTES: usize = 400;
 
 /// The caches of all buckets take at most one part in so many of the node's memory.
-const MEMORY_SHARE: u64 = 32;
+const MEMORY_SHARE: u16 = 32;
 
-/// The memory that the caches of a node's held buckets share. Clones share it.
+/// A round of background work reads some MiB of rows. A node runs one for so much of its memory.
+const MEMORY_BYTES_PER_ROUND: usize = 128 << 20;
+
+/// The memory that the caches of a node's held buckets share, and that of their background work.
+/// Clones share it.
 #[derive(Clone)]
 pub struct HeadCaches(Arc<Totals>);
 
@@ -31,6 +35,7 @@ struct Totals {
     bytes_max: usize,
     bytes: AtomicUsize,
     caches: AtomicUsize,
+    rounds: Arc<Semaphore>,
 }
 
 impl HeadCaches {
@@ -38,12 +43,20 @@ impl HeadCaches {
     #[must_use]
     pub fn new(env: &Env) -> Self {
         Self::within(
-            usize::try_from(env.tuning().memory_bytes / MEMORY_SHARE).unwrap_or(usize::MAX),
+            usize::try_from(env.tuning().memory_bytes / u64::from(MEMORY_SHARE))
+                .unwrap_or(usize::MAX),
         )
     }
 
+    /// A permit for each round of cleaning or expiry that may run.
+    pub(super) fn rounds(&self) -> Arc<Semaphore> {
+        Arc::clone(&self.0.rounds)
+    }
+
     fn within(bytes_max: usize) -> Self {
+        let rounds = bytes_max / (MEMORY_BYTES_PER_ROUND / usize::from(MEMORY_SHARE));
         Self(Arc::new(Totals {
+            rounds: Arc::new(Semaphore::new(rounds.clamp(2, 64))),
             bytes_max,
             bytes: AtomicUsize::new(0),
             caches: AtomicUsize::new(0),

@@ -31,6 +31,12 @@ pub(super) fn holder_gone() -> ObjectError {
 }
 
 impl Holder {
+    /// Waits until the node has the memory for one more round of background work. A round waits for no
+    /// other round, and does not pause.
+    pub(super) async fn round(&self) -> tokio::sync::SemaphorePermit<'_> {
+        self.rounds.acquire().await.expect("it is never closed")
+    }
+
     /// The error of an operation that changed nothing that clients see.
     pub(super) fn failed(&self, error: IoError) -> ObjectError {
         match error {

@@ -3,6 +3,8 @@
 //! Invariant: each listing reads a table that has a row for each of its entries and no others, so
 //! delete markers and old versions cost a listing of objects nothing.
 
+use std::sync::Mutex;
+
 use bytes::Bytes;
 use hedgerow_env::ContainerIndex;
 use hedgerow_protocol::{
@@ -53,6 +55,12 @@ fn listed(mut attributes: Attributes) -> Attributes {
         ..Attributes::default()
     }
 }
+
+/// A listing reads this much within the memory of its request: a page of ordinary rows.
+const FREE_ROW_BYTES: usize = 512 << 10;
+
+/// Pays for the rows that a listing has read, and what it may still read for nothing.
+type RowMemory = Mutex<(hedgerow_env::Expansion, usize)>;
 
 impl Holder {
     pub(super) async fn list_objects(
@@ -136,6 +144,7 @@ impl Holder {
             return Ok(page);
         }
         let (mut merge, mut bytes) = (Merge::new(self.geometry.partitions, &from), 0);
+        let memory = Mutex::new((self.env.client_memory().expansion(), FREE_ROW_BYTES));
         while !page.is_truncated {
             let count = page.entries.len() + page.prefixes.len();
             let (row, value) = match merge.pop() {
@@ -144,7 +153,8 @@ impl Holder {
                 Merged::Starved => {
                     // One more than fits tells whether the page is the last.
                     let scans = merge.scans(count, limit + 1 - count);
-                    self.refill(&mut merge, table, range, scans).await?;
+                    self.refill((&mut merge, &memory), table, range, scans)
+                        .await?;
                     continue;
                 }
             };
@@ -170,7 +180,7 @@ impl Holder {
 
     async fn refill(
         &self,
-        merge: &mut Merge,
+        (merge, memory): (&mut Merge, &RowMemory),
         table: Table,
         range: &ListRange,
         scans: Vec<(usize, Bytes, u32)>,
@@ -189,7 +199,14 @@ impl Holder {
                 delimiter: delimiter.clone(),
                 limit,
             };
-            reads.push(async move { Ok((index, self.scan(partition, scan).await?)) });
+            reads.push(async move {
+                let page = self.scan(partition, scan).await?;
+                let bytes: usize = page.rows.iter().map(|it| it.0.len() + it.1.len()).sum();
+                let (expansion, free) = &mut *memory.lock().expect("no panic under this lock");
+                expansion.add(bytes.saturating_sub(*free))?;
+                *free = free.saturating_sub(bytes);
+                Ok((index, page))
+            });
         }
         for (index, page) in run_all(reads).await? {
             merge.fill(index, page);

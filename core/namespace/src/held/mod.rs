@@ -117,6 +117,8 @@ struct Holder {
     claiming: Mutex<()>,
     /// Held while the configuration or the log of changed ACLs is replaced.
     configuring: Mutex<()>,
+    /// Of all buckets of the node: see [`Holder::round`].
+    rounds: Arc<tokio::sync::Semaphore>,
 }
 
 type Served = Result<(ObjectReply, Bytes), ObjectError>;
@@ -200,6 +202,7 @@ impl HeldBucket {
             gate: RwLock::new(()),
             claiming: Mutex::new(()),
             configuring: Mutex::new(()),
+            rounds: caches.rounds(),
         });
         holder.env.spawn("bucket", Arc::clone(&holder).run());
         Self(holder)

@@ -56,6 +56,11 @@ fn bytes_of(parts: &BTreeMap<u32, ObjectPart>) -> i64 {
     parts.values().map(|part| part.size.cast_signed()).sum()
 }
 
+/// Parts that are read at once.
+pub(super) const PAGE_PARTS: usize = 256;
+/// About what a part takes in memory.
+const PART_BYTES: usize = 256;
+
 impl Holder {
     pub(super) async fn create_upload(
         &self,
@@ -159,7 +164,7 @@ impl Holder {
             let completed = completed.ok_or(ObjectError::NoSuchUpload)?;
             return Ok(completed.clone().into_head(key.clone()));
         };
-        let uploaded = self.parts_after(key, id, 0, usize::MAX).await?;
+        let (uploaded, _memory) = self.all_parts(key, id).await?;
         let manifest = choose_parts(&request, &uploaded)?;
         if self.revocations.with(|log| log.voids_term(upload.id.0)) {
             // The version gets a new stamp, which would make the upload's ACL valid again.
@@ -196,7 +201,7 @@ impl Holder {
     pub(super) async fn abort(&self, key: &str, id: Stamp) -> Result<(), ObjectError> {
         let lock = self.lock_key(key).await?;
         (self.upload(key, id).await?).ok_or(ObjectError::NoSuchUpload)?;
-        let uploaded = self.parts_after(key, id, 0, usize::MAX).await?;
+        let (uploaded, _memory) = self.all_parts(key, id).await?;
         let mut changes = vec![(keys::upload(key, id), RowChange::Delete)];
         if !uploaded.is_empty() {
             changes.extend(Garbage::row(Freed::AllParts(id), None));
@@ -253,6 +258,26 @@ impl Holder {
 
     async fn upload(&self, key: &str, id: Stamp) -> Result<Option<UploadRecord>, ObjectError> {
         (self.record(self.partition_of(key), keys::upload(key, id))).await
+    }
+
+    /// Every part of an upload, with the memory that they take.
+    async fn all_parts(
+        &self,
+        key: &str,
+        upload: Stamp,
+    ) -> Result<(BTreeMap<u32, ObjectPart>, hedgerow_env::Expansion), ObjectError> {
+        let (mut all, mut memory) = (BTreeMap::new(), self.env.client_memory().expansion());
+        loop {
+            let after = all.last_key_value().map_or(0, |(number, _)| *number);
+            let mut page = self.parts_after(key, upload, after, PAGE_PARTS).await?;
+            let is_last = page.len() < PAGE_PARTS;
+            // A last page is within what every request has.
+            memory.add(usize::from(!is_last) * PAGE_PARTS * PART_BYTES)?;
+            all.append(&mut page);
+            if is_last {
+                return Ok((all, memory));
+            }
+        }
     }
 
     /// The next `limit` parts of an upload, by their numbers.

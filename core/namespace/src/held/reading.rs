@@ -138,9 +138,14 @@ impl Holder {
         let (numbers, ranges): (Vec<u32>, Vec<Range<u64>>) = part_ranges(manifest)
             .filter(|(_, part)| part.start.max(range.start) < part.end.min(range.end))
             .unzip();
-        let parts = self.named_parts(key, upload, &numbers).await?;
-        let runs = parts.iter().zip(ranges);
-        Ok((runs.flat_map(|(part, range)| runs_of(&part.extents, range))).collect())
+        let (mut runs, mut ranges) = (Vec::new(), ranges.into_iter());
+        // A part's record is many times as large as its runs.
+        for some in numbers.chunks(4 * super::multipart::PAGE_PARTS) {
+            let parts = self.named_parts(key, upload, some).await?;
+            let placed = parts.iter().zip(ranges.by_ref());
+            runs.extend(placed.flat_map(|(part, range)| runs_of(&part.extents, range)));
+        }
+        Ok(runs)
     }
 
     pub(super) async fn read(

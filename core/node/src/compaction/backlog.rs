@@ -75,7 +75,11 @@ impl Backlog {
         self.waiting.values().any(|one| one.not_before <= now)
     }
 
-    /// The containers to compact now. `attached` has every disk, from a list newer than the scan.
+    pub(super) fn disks(&self) -> impl Iterator<Item = VirtualDiskId> {
+        self.waiting.keys().map(|container| container.disk)
+    }
+
+    /// The containers to compact now. `attached` has those of its disks that exist, from a list newer than the scan.
     /// Those with an open range come first, and are to be fenced like those with a compactor. Those that
     /// keep failing come last, so that they cannot use up every turn.
     pub(super) fn due(

@@ -2,7 +2,7 @@
 //!
 //! It finds them in its own replica, and only after the replica has applied something, so an idle
 //! cluster neither scans nor sends anything for it. While a changed container belongs to an attached
-//! disk, the node reads the disk list once a round, to learn of the detach.
+//! disk, the node reads the disk list's changes once a round, to learn of the detach.
 //!
 //! The same loop starts the flattening of clones (`flattening`) and erasure coding (`coding`), and fences the containers in which a
 //! dead holder has left a range open, which recovers its staged writes.
@@ -13,18 +13,19 @@ mod backlog;
 mod claims;
 mod coding;
 mod coding_queue;
+mod disks;
 mod flattening;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hedgerow_env::{Env, GroupId, VirtualDiskId, event};
+use hedgerow_env::{Env, GroupId, event};
 use hedgerow_hblock::HBlock;
 use hedgerow_net::GroupClient;
 use hedgerow_pages::GroupReplica;
 use hedgerow_pages::shard::garbage::{self, Candidate};
-use hedgerow_protocol::{ROOT_GROUP, RootAnswer, RootQuery};
+use hedgerow_protocol::ROOT_GROUP;
 use hedgerow_proxy::{Compacted, Compactor, Stalls};
 
 use self::claims::Claims;
@@ -36,7 +37,7 @@ use flattening::Flattening;
 const ROUND_PAUSE: Duration = Duration::from_secs(3);
 /// A shard begins no further container after this long in one round, so that the others get a turn.
 const TURN: Duration = Duration::from_secs(30);
-/// One try to read the disk list.
+/// One try to read a list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Starts compacting the detached disks of the shards that this node leads. Returns the record of
@@ -68,7 +69,7 @@ async fn run(env: Env, groups: GroupClient, running: Arc<Running>, compactor: Co
     };
     env.spawn("coder", coder.run(Arc::clone(&running)));
     let mut backlogs = BTreeMap::<GroupId, Backlog>::new();
-    let mut has_retained = false;
+    let (mut has_retained, mut disks) = (false, disks::Disks::default());
     loop {
         env.sleep(ROUND_PAUSE).await;
         let state = groups.directory().view().state;
@@ -93,7 +94,8 @@ async fn run(env: Env, groups: GroupClient, running: Arc<Running>, compactor: Co
         if !has_due {
             continue;
         }
-        let Some(attached) = list_disks(&groups, has_retained).await else {
+        let waiting = backlogs.values().flat_map(Backlog::disks).collect();
+        let Some(attached) = disks.attached(&groups, waiting, has_retained).await else {
             continue;
         };
         compactor.keep_notes_of(|disk| attached.get(&disk) == Some(&false));
@@ -137,25 +139,6 @@ async fn scan(env: &Env, replica: &dyn GroupReplica, backlog: &mut Backlog) -> O
             return Some(());
         }
     }
-}
-
-/// For each disk, whether it is attached. Deleted disks that clones need count as detached.
-async fn list_disks(
-    groups: &GroupClient,
-    has_retained: bool,
-) -> Option<BTreeMap<VirtualDiskId, bool>> {
-    let answer = groups.root_query(RootQuery::Disks, LIST_TIMEOUT).await;
-    let Ok(RootAnswer::Disks(mut disks)) = answer else {
-        return None;
-    };
-    if has_retained {
-        let retained = groups.retained_disks(LIST_TIMEOUT).await.ok()?;
-        disks.extend(retained.into_iter().map(|entry| entry.record));
-    }
-    let attached = disks
-        .iter()
-        .map(|one| (one.disk, !one.attachments.is_empty()));
-    Some(attached.collect())
 }
 
 async fn take_turn(

@@ -80,8 +80,7 @@ impl Gateway for NfsGateway {
     }
 
     fn exports(&self, names: Option<&[String]>) -> Vec<(DiskRecord, String)> {
-        let mut shares = self.shares.exported();
-        shares.retain(|share| names.is_none_or(|names| names.contains(&share.name)));
+        let shares = self.shares.exported(names);
         let exports = shares.into_iter().map(|share| {
             let url = format!("{SERVICE}://{}/{}", self.address, share.name);
             (share, url)

@@ -9,7 +9,8 @@ use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use hedgerow_env::{Env, Instant, VirtualDiskId};
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{Env, Instant, Knob, VirtualDiskId};
 use hedgerow_protocol::{DiskRecord, RATE_HISTORY_SECONDS};
 use hedgerow_proxy::{AttachError, Proxy, Traffic, VirtualDisk};
 use tokio::sync::OwnedMutexGuard;
@@ -17,7 +18,9 @@ use tokio::sync::OwnedMutexGuard;
 use super::{Held, Life, Unattached, life};
 
 /// Disks of one kind that a node holds at once. Each has tasks, caches and a report every tick.
-pub(crate) const HELD_MAX: usize = 1024;
+const HELD_MAX: u64 = 1024;
+/// It holds fewer unless it has this much `memory` for each.
+const MEMORY_BYTES_EACH: u64 = 1 << 20;
 /// How long a clean stop waits for disks to settle. The root's leader has the others visited.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -27,15 +30,27 @@ pub(crate) type Turn<M> = tokio::sync::Mutex<Option<(Instant, M)>>;
 pub(crate) type TurnGuard<M> = OwnedMutexGuard<Option<(Instant, M)>>;
 
 /// A value for each disk, which lives as long as somebody uses it.
-struct WhileUsed<T>(BTreeMap<VirtualDiskId, Weak<T>>);
+struct WhileUsed<T> {
+    values: BTreeMap<VirtualDiskId, Weak<T>>,
+    /// Those that were in use when the others were last removed.
+    used: usize,
+}
 
 impl<T> WhileUsed<T> {
+    const fn new() -> Self {
+        let values = BTreeMap::new();
+        Self { values, used: 0 }
+    }
+
     fn get_or_insert(&mut self, disk: VirtualDiskId, new: impl FnOnce() -> T) -> Arc<T> {
-        self.0.retain(|_, value| value.strong_count() > 0);
-        let known = self.0.get(&disk).and_then(Weak::upgrade);
+        if self.values.len() > 2 * self.used {
+            self.values.retain(|_, value| value.strong_count() > 0);
+            self.used = self.values.len();
+        }
+        let known = self.values.get(&disk).and_then(Weak::upgrade);
         known.unwrap_or_else(|| {
             let value = Arc::new(new());
-            self.0.insert(disk, Arc::downgrade(&value));
+            self.values.insert(disk, Arc::downgrade(&value));
             value
         })
     }
@@ -46,6 +61,8 @@ struct State<H: Held> {
     turns: WhileUsed<Turn<H::Miss>>,
     /// Outlives a holding, so that a disk's figures and its QoS debt do.
     traffic: WhileUsed<Traffic>,
+    /// Attaches that are under way.
+    attaching: usize,
     is_stopping: bool,
 }
 
@@ -61,8 +78,9 @@ impl<H: Held> Holdings<H> {
             env: env.clone(),
             state: RwLock::new(State {
                 held: BTreeMap::new(),
-                turns: WhileUsed(BTreeMap::new()),
-                traffic: WhileUsed(BTreeMap::new()),
+                turns: WhileUsed::new(),
+                traffic: WhileUsed::new(),
+                attaching: 0,
                 is_stopping: false,
             }),
         })
@@ -84,6 +102,43 @@ impl<H: Held> Holdings<H> {
         self.state().held.values().cloned().collect()
     }
 
+    fn capacity(&self) -> usize {
+        let affordable = self.env.tuning().memory_bytes / MEMORY_BYTES_EACH;
+        usize::try_from(affordable.clamp(1, HELD_MAX)).expect("a small number")
+    }
+
+    /// How many more it takes on.
+    pub(crate) fn room(&self) -> u32 {
+        let (state, capacity) = (self.state(), Knob::HeldDisks.of(self.capacity()));
+        let room = capacity.saturating_sub(state.held.len() + state.attaching)
+            * usize::from(!state.is_stopping);
+        u32::try_from(room).expect("a small number")
+    }
+
+    /// Whether another node should hold the next disk.
+    pub(crate) fn is_full(&self) -> bool {
+        self.room() == 0 && !active(Mutant::FullNodeEvicts)
+    }
+
+    /// Closes a holding if the node has too many. Those that are closing count only if they pile up.
+    fn make_room(&self) -> Result<(), H::Miss> {
+        let capacity = self.capacity();
+        let attaching = self.state().attaching;
+        if self.state().held.len() + attaching < capacity {
+            return Ok(());
+        }
+        let (closing, open): (Vec<_>, Vec<_>) =
+            (self.all().into_iter()).partition(|holding| holding.life().state().is_closed());
+        if closing.len() > capacity / 8 {
+            let text = format!("a node holds at most {capacity} {}", H::NAMES.plural);
+            return Err(Unattached::NotYet(text).into());
+        }
+        match open.len() + attaching < capacity {
+            true => Ok(()),
+            false => H::make_room(open),
+        }
+    }
+
     pub(crate) fn is_stopping(&self) -> bool {
         self.state().is_stopping
     }
@@ -103,20 +158,25 @@ impl<H: Held> Holdings<H> {
     where
         F: Future<Output = Result<H, H::Error>>,
     {
-        if self.state().held.len() >= HELD_MAX {
-            return Err(H::make_room(self.all()));
-        }
-        let disk = attach_disk(proxy, record).await?;
-        let new_traffic = || Traffic::new(proxy, record);
-        let traffic = (self.state_mut().traffic).get_or_insert(record.disk, new_traffic);
-        let life = Life::new(self.env.clone(), proxy.clone(), disk.clone());
-        let started = start(life, Arc::clone(&traffic)).await;
-        let holding = Arc::new(started.inspect_err(|_| {
-            // Ended first, so that the next attempt gets a new generation.
-            disk.detached();
-            self.release_lost(proxy.clone(), disk.clone());
-        })?);
+        self.make_room()?;
+        self.state_mut().attaching += 1;
+        let started = async {
+            let disk = attach_disk(proxy, record).await?;
+            let new_traffic = || Traffic::new(proxy, record);
+            let traffic = (self.state_mut().traffic).get_or_insert(record.disk, new_traffic);
+            let life = Life::new(self.env.clone(), proxy.clone(), disk.clone());
+            let started = start(life, Arc::clone(&traffic)).await;
+            let holding = started.inspect_err(|_| {
+                // Ended first, so that the next attempt gets a new generation.
+                disk.detached();
+                self.release_lost(proxy.clone(), disk.clone());
+            })?;
+            Ok::<_, H::Miss>((Arc::new(holding), traffic))
+        };
+        let started = started.await;
         let mut state = self.state_mut();
+        state.attaching -= 1;
+        let (holding, traffic) = started?;
         state.held.insert(record.disk, Arc::clone(&holding));
         if state.is_stopping {
             holding.life().close();

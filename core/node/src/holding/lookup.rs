@@ -35,9 +35,16 @@ pub(crate) fn any_proxy(
     groups: &GroupClient,
     is_wanted: impl Fn(NodeId) -> bool,
 ) -> Option<NodeId> {
+    let up = live_proxies(groups, is_wanted);
+    (!up.is_empty()).then(|| up[env.random("bucket-proxy").index(up.len())])
+}
+
+pub(super) fn live_proxies(
+    groups: &GroupClient,
+    is_wanted: impl Fn(NodeId) -> bool,
+) -> Vec<NodeId> {
     let view = groups.directory().view();
     let proxies = (view.topology.nodes.iter()).filter(|node| node.roles.contains(Roles::PROXY));
     let up = proxies.filter(|node| view.liveness_of(node) == Liveness::Up && is_wanted(node.node));
-    let up: Vec<NodeId> = up.map(|node| node.node).collect();
-    (!up.is_empty()).then(|| up[env.random("bucket-proxy").index(up.len())])
+    up.map(|node| node.node).collect()
 }

@@ -1,7 +1,7 @@
 //! The life of a held bucket or share: a disk that one node attaches, serves, settles and releases.
 //!
 //! [`Holdings`] attaches disks and keeps each until it is released. [`Life`] is the state of one
-//! attachment. [`Visits`] is the duty of the root's leader for disks that were left unsettled.
+//! attachment. [`Vacancies`] finds room at other nodes. [`Visits`] is the duty of the root's leader for disks that were left unsettled.
 //! A kind of disk supplies the rest through [`Held`] and [`Visitor`].
 //!
 //! Does not: know objects or files, or decide whether a request attaches a disk, waits for its
@@ -10,6 +10,7 @@
 mod holdings;
 mod life;
 mod lookup;
+mod vacancies;
 mod visits;
 
 use std::fmt::Display;
@@ -18,9 +19,10 @@ use std::time::Duration;
 
 use hedgerow_env::{KeyError, NodeId};
 
-pub(crate) use self::holdings::{HELD_MAX, Holdings, Turn, TurnGuard};
+pub(crate) use self::holdings::{Holdings, Turn, TurnGuard};
 pub(crate) use self::life::{Life, RELEASE_TIMEOUT};
 pub(crate) use self::lookup::{any_proxy, find_entry, root_failure};
+pub(crate) use self::vacancies::Vacancies;
 pub(crate) use self::visits::{VISITS_PER_ROUND, Visited, Visitor, Visits};
 
 /// One request to the root; an election ends within it.
@@ -30,6 +32,7 @@ pub(crate) const ROOT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Names {
     /// The component in log lines.
     pub(crate) component: &'static str,
+    pub(crate) plural: &'static str,
     pub(crate) holding_task: &'static str,
     pub(crate) release_task: &'static str,
     pub(crate) rounds_task: &'static str,
@@ -61,9 +64,9 @@ pub(crate) trait Held: Send + Sync + 'static {
 
     fn life(&self) -> &Life<Self::State>;
 
-    /// Closes one of `held` that is not in use, if there is one. Called when [`HELD_MAX`] disks
-    /// are held; returns the miss of the attach that found no room.
-    fn make_room(held: Vec<Arc<Self>>) -> Self::Miss;
+    /// Closes the one of `held` that has been unused for longest, or returns the miss of an attach that
+    /// finds all of them in use.
+    fn make_room(held: Vec<Arc<Self>>) -> Result<(), Self::Miss>;
 
     /// Does the periodic work. Returns when the disk is to be released.
     fn tend(&self) -> impl Future<Output = ()> + Send;

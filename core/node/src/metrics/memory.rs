@@ -52,4 +52,11 @@ pub(super) fn series(page: &mut Exposition, node: &str, env: &Env) {
         &[node],
         usage.evictions,
     );
+    let help = "Connections that had not logged in, and were closed to make room for new ones.";
+    page.counter(
+        "hedgerow_client_displaced_total",
+        help,
+        &[node],
+        usage.displaced,
+    );
 }

@@ -130,6 +130,25 @@ impl Catalog {
         Ok(all)
     }
 
+    pub(super) async fn bucket_page(
+        &self,
+        tenant: TenantId,
+        (after, limit): (String, u32),
+    ) -> Result<(Vec<BucketEntry>, bool), ObjectError> {
+        self.control().await?;
+        let tenant = Some(tenant);
+        let page = ask_buckets(
+            &self.groups,
+            BucketQuery::Page {
+                tenant,
+                after,
+                limit,
+            },
+        )
+        .await?;
+        Ok((page.buckets, page.next.is_some()))
+    }
+
     pub(super) async fn container_bucket(
         &self,
         tenant: TenantId,

@@ -5,13 +5,13 @@
 //! Invariants: lists are fetched one at a time; a name is looked up only in a list that was
 //! requested after the question.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use hedgerow_env::{Env, Instant, TenantId};
-use hedgerow_net::GroupClient;
-use hedgerow_protocol::{ObjectError, swift_containers};
+use hedgerow_net::{DiskListUpdate, GroupClient};
+use hedgerow_protocol::{ContainerClaim, ObjectError};
 
 use super::{ROOT_TIMEOUT, root_unavailable, unavailable};
 
@@ -21,13 +21,50 @@ const LIST_GAP: Duration = Duration::from_millis(25);
 
 #[derive(Default)]
 struct Listed {
-    /// The names of the buckets.
-    buckets: BTreeMap<(TenantId, String), String>,
+    /// By the bucket's name.
+    claims: BTreeMap<String, ContainerClaim>,
+    /// The buckets that claim each container of a tenant.
+    claimants: BTreeSet<(TenantId, String, String)>,
     revision: Option<u64>,
     /// The number of the request that it answers.
     request: u64,
     /// When the next request may begin.
     next_at: Instant,
+}
+
+impl Listed {
+    fn apply(&mut self, update: &DiskListUpdate) {
+        let key = |it: &ContainerClaim| (it.tenant, it.container.clone(), it.bucket.clone());
+        for claim in update.take_outdated(&mut self.claims).values() {
+            self.claimants.remove(&key(claim));
+        }
+        for claim in update.list.entries.iter().filter_map(ContainerClaim::of) {
+            self.claimants.insert(key(&claim));
+            self.claims.insert(claim.bucket.clone(), claim);
+        }
+        self.revision = update.list.revision();
+    }
+
+    /// Resolves only the claims that bear on `container`: those to it, and that of a bucket of its
+    /// name, which falls back to that name if it loses.
+    fn bucket_of(&self, tenant: TenantId, container: String) -> Option<String> {
+        let (mut names, mut found) = (vec![container.clone()], BTreeMap::new());
+        while let Some(name) = names.pop() {
+            let later = self
+                .claimants
+                .range((tenant, name.clone(), String::new())..);
+            let claimants = later.take_while(|it| (it.0, &it.1) == (tenant, &name));
+            for bucket in claimants.map(|it| &it.2).chain([&name]) {
+                let claim = self.claims.get(bucket).filter(|it| it.tenant == tenant);
+                if let Some(claim) = claim
+                    && found.insert(claim.clone(), bucket.clone()).is_none()
+                {
+                    names.push(claim.container.clone());
+                }
+            }
+        }
+        ContainerClaim::resolve(Vec::from_iter(found)).remove(&(tenant, container))
+    }
 }
 
 pub(super) struct ContainerNames {
@@ -61,7 +98,7 @@ impl ContainerNames {
         if listed.request <= stale {
             Box::pin(self.refresh(&mut listed)).await?;
         }
-        Ok(listed.buckets.get(&(tenant, container)).cloned())
+        Ok(listed.bucket_of(tenant, container))
     }
 
     async fn refresh(&self, listed: &mut Listed) -> Result<(), ObjectError> {
@@ -71,14 +108,9 @@ impl ContainerNames {
         }
         listed.next_at = self.env.now() + LIST_GAP;
         let (groups, request) = (&self.groups, self.begun.fetch_add(1, Ordering::SeqCst) + 1);
-        let answer = match listed.revision {
-            Some(revision) => groups.disk_entries_unless(revision, ROOT_TIMEOUT).await,
-            None => groups.disk_entries(None, ROOT_TIMEOUT).await.map(Some),
-        };
-        if let Some(disks) = answer.map_err(|error| root_unavailable(&error))? {
-            let containers = swift_containers(&disks.entries).into_iter();
-            listed.buckets = (containers.map(|(key, it)| (key, it.record.name.clone()))).collect();
-            listed.revision = disks.revision();
+        let answer = groups.disk_list_since(listed.revision, ROOT_TIMEOUT).await;
+        if let Some(update) = answer.map_err(|error| root_unavailable(&error))? {
+            listed.apply(&update);
         }
         listed.request = request;
         Ok(())

@@ -1,6 +1,7 @@
 //! [`Holder`]: the buckets that this node holds, and where the others are.
 //!
-//! Invariants: a bucket is attached only by a proxy that may serve its tenant; requests that arrive
+//! Invariants: a bucket is attached only by a proxy that may serve its tenant; a bucket is evicted
+//! only if no such proxy has room; requests that arrive
 //! together share one question to the root.
 
 use std::sync::Arc;
@@ -10,8 +11,8 @@ use hedgerow_env::{Account, Env, NodeId, TenantId};
 use hedgerow_namespace::HeadCaches;
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
-    ConditionCause, DedicatedProxies, DiskEntry, DiskRecord, IoStage, ObjectAction, ObjectError,
-    ObjectReply, StageTime,
+    ConditionCause, DedicatedProxies, DiskEntry, DiskRecord, HeldKind, IoStage, ObjectAction,
+    ObjectError, ObjectReply, StageTime,
 };
 use hedgerow_proxy::Proxy;
 
@@ -19,7 +20,9 @@ use super::events::{Destinations, EventQueue};
 use super::holding::{Holding, IF_QUIET};
 use super::timing::HolderTimes;
 use super::{Outcome, Parts, Target, unavailable};
-use crate::holding::{Holdings, ROOT_TIMEOUT, TurnGuard, Unattached, any_proxy, find_entry};
+use crate::holding::{
+    Holdings, ROOT_TIMEOUT, TurnGuard, Unattached, Vacancies, any_proxy, find_entry,
+};
 use crate::roles::Running;
 
 /// Why a request is not served here.
@@ -53,6 +56,7 @@ pub(super) struct Holder {
     own: NodeId,
     caches: HeadCaches,
     destinations: Arc<Destinations>,
+    vacancies: Vacancies,
     pub(super) held: Arc<Holdings<Holding>>,
 }
 
@@ -91,6 +95,7 @@ impl Holder {
             own: parts.node,
             caches: HeadCaches::new(parts.env),
             destinations: Arc::new(destinations),
+            vacancies: Vacancies::new(parts.env, HeldKind::Buckets),
             held: Holdings::new(parts.env),
         })
     }
@@ -225,7 +230,18 @@ impl Holder {
             }
             (Some(_), _) => Err(unavailable("an earlier attachment has not ended yet").into()),
             (None, _) if !attaches => Ok(None),
-            (None, Some(proxy)) => self.attach(&proxy, &record).await.map(Some),
+            (None, Some(proxy)) => {
+                let may_hold = |node| node != self.own && proxies.serves(node, record.tenant);
+                if self.held.is_full()
+                    && let Some(other) = self
+                        .vacancies
+                        .take(&self.groups, record.disk, may_hold)
+                        .await
+                {
+                    return Err(Miss::HeldBy(other));
+                }
+                self.attach(&proxy, &record).await.map(Some)
+            }
             (None, None) => Err(self.another_proxy(&proxies, record.tenant)),
         }
     }

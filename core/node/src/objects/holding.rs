@@ -12,8 +12,9 @@ use hedgerow_namespace::{HeadCaches, HeldBucket};
 use hedgerow_net::GroupClient;
 use hedgerow_protocol::{
     BucketQuery, DiskEntry, IoKind, IoStage, OBJECT_PIECE_BYTES, ObjectAction, ObjectError,
+    ObjectReply,
 };
-use hedgerow_proxy::Traffic;
+use hedgerow_proxy::{MeteredRequest, Traffic};
 
 use super::catalog::ask_buckets;
 use super::events::{Destinations, EventQueue};
@@ -21,10 +22,16 @@ use super::holder::{Miss, look_up};
 use super::ledger::RootLedger;
 use super::timing::HolderTimes;
 use super::{NAMES, Served, Target, unavailable};
-use crate::holding::{HELD_MAX, Held, Life, Names, RELEASE_TIMEOUT};
+use crate::holding::{Held, Life, Names, RELEASE_TIMEOUT};
 
 /// How long a request waits for QoS limits before it is refused as too many.
 pub(super) const THROTTLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The same for a step of a transfer that has begun, which its gateway repeats. It is longer, so that
+/// new transfers are refused before running ones lose their place in the queue.
+pub(super) const TRANSFER_THROTTLE_TIMEOUT: Duration = Duration::from_secs(40);
+/// A download does not begin while the limits owe more than this. Its size is known only once it has
+/// passed them, so many could begin at once, and each would then get its pieces too seldom.
+const DOWNLOAD_DEBT_MAX: Duration = Duration::from_secs(5);
 /// How long a request is served. A write that waits for space has given up by then.
 pub(super) const SERVE_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a release waits for the requests under way.
@@ -89,6 +96,7 @@ fn cost(action: &ObjectAction, data: &Bytes) -> Option<(IoKind, u64, u64)> {
     Some(match action {
         A::Describe { .. }
         | A::Begin { .. }
+        | A::BeginFor { .. }
         | A::Stored { .. }
         | A::Close(_)
         | A::Locks { .. }
@@ -196,17 +204,31 @@ impl Holding {
             Box::pin(self.check_lockable()).await?;
         }
         let Some((kind, operations, bytes)) = cost(&action, &data) else {
+            let begins = matches!(
+                action,
+                ObjectAction::Begin { .. } | ObjectAction::BeginFor { .. }
+            );
+            if begins && self.traffic.is_limited() {
+                let deadline = self.life.env.now() + THROTTLE_TIMEOUT;
+                let first_piece = self.traffic.prepay(OBJECT_PIECE_BYTES as u64);
+                Box::pin(self.throttled(deadline, first_piece, times)).await?;
+            }
             return self.serve_in_time(action, data, None).await;
         };
         let request = self.traffic.begin(kind, bytes);
-        if request.is_limited() {
-            let admitted = (self.life.env).timeout(THROTTLE_TIMEOUT, request.admitted(operations));
-            let admitted = admitted.await;
-            times.note(IoStage::Throttle);
-            admitted.map_err(|_| ObjectError::Busy)?;
-        }
         let payer = payer.filter(|_| kind == IoKind::Read);
-        let served = self.serve_in_time(action, data, payer).await;
+        let is_prepaid = matches!(
+            action,
+            ObjectAction::Write { piece: 0, .. } | ObjectAction::Lend { piece: 0, .. }
+        );
+        let served = match request.is_limited() && !is_prepaid {
+            true => {
+                let limited =
+                    self.serve_limited((&request, operations), (action, data), payer, times);
+                Box::pin(limited).await
+            }
+            false => self.serve_in_time(action, data, payer).await,
+        };
         match &served {
             Ok((_, data)) => request.succeed(bytes.max(data.len() as u64)),
             Err(ObjectError::Damaged(_)) => {
@@ -217,6 +239,51 @@ impl Holding {
             Err(_) => request.succeed(0),
         }
         served
+    }
+
+    async fn throttled(
+        &self,
+        deadline: Instant,
+        turn: impl Future<Output = ()>,
+        times: &mut HolderTimes<'_>,
+    ) -> Result<(), ObjectError> {
+        let admitted = self.life.env.deadline(deadline, turn).await;
+        times.note(IoStage::Throttle);
+        admitted.map_err(|_| ObjectError::Busy)
+    }
+
+    /// Serves a request once the bucket's limits allow it.
+    async fn serve_limited(
+        &self,
+        (request, mut operations): (&MeteredRequest<'_>, u64),
+        (action, data): (ObjectAction, Bytes),
+        payer: Option<&Account>,
+        times: &mut HolderTimes<'_>,
+    ) -> Served {
+        let has_begun = action.continues_transfer()
+            || matches!(action, ObjectAction::Open { .. }) && data == ObjectAction::CONTINUES;
+        let patience = match has_begun {
+            true => TRANSFER_THROTTLE_TIMEOUT,
+            false => THROTTLE_TIMEOUT,
+        };
+        let deadline = self.life.env.now() + patience;
+        loop {
+            let turn = request.admitted(std::mem::take(&mut operations));
+            self.throttled(deadline, turn, times).await?;
+            let served = self.serve_in_time(action.clone(), data.clone(), payer);
+            match served.await? {
+                (
+                    ObjectReply::Opened {
+                        reader: Some(reader),
+                        ..
+                    },
+                    _,
+                ) if !has_begun && self.traffic.debt() > DOWNLOAD_DEBT_MAX => {
+                    (self.bucket.serve(ObjectAction::Close(reader), Bytes::new())).await?;
+                }
+                served => return Ok(served),
+            }
+        }
     }
 
     /// Refuses object lock in a mirrored bucket, which a failover must be able to revert.
@@ -287,13 +354,13 @@ impl Held for Holding {
     }
 
     /// Closes the idle bucket that was used longest ago.
-    fn make_room(held: Vec<Arc<Self>>) -> Miss {
+    fn make_room(held: Vec<Arc<Self>>) -> Result<(), Miss> {
         let idle = held.iter().filter_map(|one| Some((one.idle_since()?, one)));
         let Some((_, oldest)) = idle.min_by_key(|(since, _)| *since) else {
-            return ObjectError::Busy.into();
+            return Err(ObjectError::Busy.into());
         };
         oldest.life.close();
-        unavailable(format!("a node holds at most {HELD_MAX} buckets")).into()
+        Ok(())
     }
 
     /// Reports totals, and notices changes of owner and limits.

@@ -59,6 +59,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 const NAMES: Names = Names {
     component: "objects",
+    plural: "buckets",
     holding_task: "bucket-holding",
     release_task: "bucket-release",
     rounds_task: "bucket-visits",
@@ -163,6 +164,11 @@ impl Objects {
         self.gated.as_ref().unwrap_or(&self.store).clone()
     }
 
+    /// How many more buckets it can hold.
+    pub(crate) fn room(&self) -> u32 {
+        self.holder.held.room()
+    }
+
     /// Settles and releases the buckets that are held here, within a bounded time.
     pub(crate) async fn shutdown(&self) {
         self.holder.held.shutdown().await;
@@ -225,6 +231,15 @@ impl ObjectService for Service {
     fn buckets(&self, tenant: TenantId) -> Answer<Vec<BucketEntry>> {
         let catalog = Arc::clone(&self.catalog);
         Box::pin(async move { catalog.buckets(tenant).await })
+    }
+
+    fn bucket_page(
+        &self,
+        tenant: TenantId,
+        (after, limit): (&str, u32),
+    ) -> Answer<(Vec<BucketEntry>, bool)> {
+        let (catalog, range) = (Arc::clone(&self.catalog), (after.to_owned(), limit));
+        Box::pin(async move { catalog.bucket_page(tenant, range).await })
     }
 
     fn container_bucket(&self, tenant: TenantId, container: &str) -> Answer<Option<String>> {

@@ -13,14 +13,14 @@ use hedgerow_protocol::{
     SERVICE_OBJECTS, StageTime, decode, encode,
 };
 
-use super::holding::{SERVE_TIMEOUT, THROTTLE_TIMEOUT};
+use super::holding::{SERVE_TIMEOUT, THROTTLE_TIMEOUT, TRANSFER_THROTTLE_TIMEOUT};
 use super::timing::with_network;
 use super::{Outcome, Parts, ROOT_TIMEOUT, Target, unavailable};
 use crate::forwarding::Forwarding;
 
 /// Longer than a holder takes. A dead one is noticed sooner, by its connection's keep-alive.
 const CALL_TIMEOUT: Duration = SERVE_TIMEOUT
-    .saturating_add(THROTTLE_TIMEOUT)
+    .saturating_add(TRANSFER_THROTTLE_TIMEOUT)
     .saturating_add(ROOT_TIMEOUT);
 
 pub(super) struct Peers {

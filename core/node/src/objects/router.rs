@@ -12,8 +12,7 @@ use hedgerow_env::metrics::Counter;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Backoff, Env, NodeId, VirtualDiskId};
 use hedgerow_protocol::{
-    BucketEntry, IoStage, ObjectAction, ObjectError, ObjectReply, QosLimits, RequestTrace,
-    TransferId,
+    BucketEntry, IoStage, ObjectAction, ObjectError, ObjectReply, RequestTrace, TransferId,
 };
 
 use super::holder::Holder;
@@ -27,8 +26,8 @@ const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(320);
 /// Redirects followed without a pause: from a former holder, by way of a free proxy, to the holder.
 const REDIRECTS_MAX: usize = 3;
-/// Holders that are remembered. Finding one again takes one question to the root.
-const HINTS_MAX: usize = 4096;
+/// Holders that are remembered: one for each bucket that a cluster can have.
+const HINTS_MAX: usize = 16_384;
 
 pub(super) struct Router {
     env: Env,
@@ -87,8 +86,7 @@ impl Router {
     ) -> impl Future<Output = Served> + Send + use<> {
         let (this, record) = (Arc::clone(self), &bucket.disk.record);
         let (disk, name) = (record.disk, record.name.clone());
-        let rules = bucket.disk.access_rules();
-        let is_limited = rules.is_ok_and(|rules| rules.qos != QosLimits::default());
+        let is_limited = bucket.disk.speed_limits().is_some();
         let deduplicates = record.policy.deduplication;
         async move {
             let node = first.or_else(|| this.hints().get(&disk).copied());
@@ -151,6 +149,7 @@ impl Router {
     ) -> Served {
         let give_up = self.env.now() + RETRY_TIMEOUT;
         let (mut backoff, mut redirects) = (Backoff::new(PAUSE_FIRST, PAUSE_MAX), 0);
+        let mut has_met_key = false;
         loop {
             let (asked, data) = (action.clone(), data.clone());
             let outcome = if node == self.own {
@@ -180,6 +179,13 @@ impl Router {
                 Outcome::Served(Err(
                     ObjectError::Unavailable(reason) | ObjectError::Unknown(reason),
                 )) => reason,
+                // It was passed to a node that lacks the key, perhaps.
+                Outcome::Served(Err(ObjectError::Key(error)))
+                    if node != self.own && !has_met_key =>
+                {
+                    has_met_key = true;
+                    error.to_string()
+                }
                 Outcome::Served(served) => return served,
             };
             // This node asks the root who holds it now.

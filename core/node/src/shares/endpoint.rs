@@ -15,6 +15,7 @@ use hedgerow_protocol::{ShareForward, ShareForwardReply, decode, encode};
 use tokio::sync::Notify;
 
 use super::holder::Holder;
+use super::listing::Listing;
 use crate::forwarding::Nonces;
 
 #[derive(Default)]
@@ -85,6 +86,7 @@ fn refusal(reason: &str) -> ShareForwardReply {
 pub(super) struct ShareEndpoint {
     pub(super) env: Env,
     pub(super) holder: Weak<Holder>,
+    pub(super) listing: Weak<Listing>,
     pub(super) gateway: Weak<dyn ForwardedService>,
 }
 
@@ -105,6 +107,14 @@ impl ShareEndpoint {
                     .and_then(|it| it.for_client())
                     .ok_or_else(not_here)?;
                 Ok((ShareForwardReply::Serves(files.attachment()), Bytes::new()))
+            }
+            ShareForward::Take(disk) => {
+                let listing = self.listing.upgrade().ok_or_else(not_here)?;
+                let known = listing.known(disk).await.ok();
+                let known = known.filter(|it| it.is_exported).ok_or_else(not_here)?;
+                let files = holder.take(disk, &known.share.name).await;
+                let attachment = files.ok_or_else(not_here)?.attachment();
+                Ok((ShareForwardReply::Serves(attachment), Bytes::new()))
             }
             ShareForward::Request {
                 disk,

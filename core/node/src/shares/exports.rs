@@ -136,6 +136,7 @@ mod tests {
             name: String::new(),
             exports,
             tls,
+            is_limited: false,
         };
         let (inside, outside) = ([10, 1, 0, 1].into(), [10, 2, 0, 1].into());
         assert!(share.export_for(inside).is_none() && share.export_for(outside).is_some());
@@ -163,6 +164,7 @@ mod tests {
                 name: String::new(),
                 exports,
                 tls,
+                is_limited: false,
             };
             for address in ADDRESSES.map(|text| text.parse().unwrap()) {
                 let implied = rules.0.is_empty().then_some(ExportRule::OPEN);

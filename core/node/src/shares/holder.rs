@@ -1,7 +1,8 @@
 //! [`Holder`]: the shares that this node holds, and how it gets the others.
 //!
 //! Invariants: a share is attached again only when its last [`Holding`] has ended, and only by a
-//! proxy that may serve its tenant; requests that arrive together share one attempt.
+//! proxy that may serve its tenant; a share is evicted only if no such proxy has room, and a full node
+//! takes none from another; requests that arrive together share one attempt.
 
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
@@ -12,8 +13,8 @@ use hedgerow_namespace::files::{
 };
 use hedgerow_net::Peer;
 use hedgerow_protocol::{
-    ConditionCause, DedicatedProxies, DiskEntry, DiskRecord, DiskState, HolderReply, LEASE_WAIT_MS,
-    NodeReply, NodeRequest, ShareAction, ShareCall,
+    ConditionCause, DedicatedProxies, DiskEntry, DiskRecord, DiskState, HeldKind, HolderReply,
+    LEASE_WAIT_MS, NodeReply, NodeRequest, ShareAction, ShareCall,
 };
 use hedgerow_proxy::Proxy;
 
@@ -21,7 +22,9 @@ use super::holding::{Holding, YIELD_TIME};
 use super::listing::Listed;
 use super::relay::Relay;
 use super::unavailable;
-use crate::holding::{Holdings, ROOT_TIMEOUT, Turn, TurnGuard, Unattached, any_proxy, find_entry};
+use crate::holding::{
+    Holdings, ROOT_TIMEOUT, Turn, TurnGuard, Unattached, Vacancies, any_proxy, find_entry,
+};
 
 /// How long a client's request waits for its share. A dead holder's lease ends within it.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(LEASE_WAIT_MS + 5_000);
@@ -109,6 +112,7 @@ pub(super) struct Holder {
     env: Env,
     proxy: Proxy,
     pub(super) held: Arc<Holdings<Holding>>,
+    vacancies: Vacancies,
     state: Mutex<State>,
 }
 
@@ -134,6 +138,7 @@ impl Holder {
         Arc::new(Self {
             env: proxy.env().clone(),
             held: Holdings::new(proxy.env()),
+            vacancies: Vacancies::new(proxy.env(), HeldKind::Shares),
             proxy,
             state: Mutex::default(),
         })
@@ -210,6 +215,26 @@ impl Holder {
         };
         let opened = self.env.timeout(OPEN_TIMEOUT, Box::pin(attempts)).await;
         opened.map_err(|_| unavailable(format!("share {name} is not attached yet")))?
+    }
+
+    /// Serves a share to the clients of a node that has no room for it: if it is held here, or if it
+    /// is detached and this node has room.
+    pub(super) async fn take(
+        self: &Arc<Self>,
+        disk: VirtualDiskId,
+        name: &str,
+    ) -> Option<FileSystem> {
+        if self.held.get(disk).is_none() && self.held.is_full() {
+            return None;
+        }
+        let wanted = Wanted {
+            disk,
+            name: name.to_owned(),
+            is_for_client: false,
+            relay: None,
+        };
+        let holding = self.acquire(&self.held.turn(disk), &wanted).await;
+        holding.ok()?.for_client()
     }
 
     pub(super) async fn answer(self: &Arc<Self>, call: ShareCall) -> HolderReply {
@@ -319,9 +344,7 @@ impl Holder {
         let may_hold = proxies.serves(own.node, tenant) && !self.held.is_stopping();
         match entry.record.attachments.first().map(|held| held.session) {
             Some(other) if other.node != own.node && wanted.is_for_client && may_hold => {
-                if let Some(relay) = &wanted.relay
-                    && let Some(holder) = relay.probe(other.node, wanted.disk).await
-                {
+                if let Some(holder) = self.join(wanted, other.node).await {
                     return Err(Miss::ServedBy(holder));
                 }
                 self.ask_for(wanted, other.node).await?;
@@ -337,10 +360,54 @@ impl Holder {
                 let other = any_proxy(&self.env, self.proxy.groups(), serves);
                 return Err(other.map_or_else(none, Miss::HeldBy));
             }
-            // Detached; or attached here for a snapshot, or by an attachment that was lost.
-            _ => {}
+            // Attached here for a snapshot, or by an attachment that was lost.
+            Some(_) => return self.attach(&entry.record).await,
+            None => {}
+        }
+        if self.held.is_full() {
+            let may_hold = |node| node != own.node && proxies.serves(node, tenant);
+            self.pass_on(wanted, may_hold).await?;
         }
         self.attach(&entry.record).await
+    }
+
+    /// The attachment at `holder` that this node's clients are to use, if any.
+    async fn join(&self, wanted: &Wanted, holder: NodeId) -> Option<RemoteHolder> {
+        let relay = wanted.relay.as_ref()?;
+        if self.held.is_full()
+            && let Some(remote) = relay.hand_to(holder, wanted.disk).await
+        {
+            return Some(remote);
+        }
+        relay.probe(holder, wanted.disk).await
+    }
+
+    /// Finds another node for a detached share, and returns that as a miss. `Ok` if none has room.
+    async fn pass_on(
+        &self,
+        wanted: &Wanted,
+        may_hold: impl Fn(NodeId) -> bool,
+    ) -> Result<(), Miss> {
+        // A node with room may not export the share.
+        let mut refused = Vec::new();
+        loop {
+            let is_left = |node| may_hold(node) && !refused.contains(&node);
+            let Some(node) = self
+                .vacancies
+                .take(self.proxy.groups(), wanted.disk, is_left)
+                .await
+            else {
+                return Ok(());
+            };
+            match &wanted.relay {
+                None if wanted.is_for_client => return Ok(()),
+                None => return Err(Miss::HeldBy(node)),
+                Some(relay) => match relay.hand_to(node, wanted.disk).await {
+                    Some(holder) => return Err(Miss::ServedBy(holder)),
+                    None => refused.push(node),
+                },
+            }
+        }
     }
 
     /// Asks the share's holder to release it.

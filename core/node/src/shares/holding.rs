@@ -22,7 +22,7 @@ use super::holder::{Miss, look_up};
 use super::host::Host;
 use super::listing::Known;
 use super::{NAMES, restore, root_unavailable, unavailable};
-use crate::holding::{HELD_MAX, Held, Life, Names, RELEASE_TIMEOUT, ROOT_TIMEOUT};
+use crate::holding::{Held, Life, Names, RELEASE_TIMEOUT, ROOT_TIMEOUT};
 
 /// A holder gives a share up to whoever asks, once it has had no request for this long.
 pub(super) const YIELD_TIME: Duration = Duration::from_secs(2);
@@ -233,10 +233,11 @@ impl Held for Holding {
     }
 
     /// Closes the unused share that was used longest ago.
-    fn make_room(mut held: Vec<Arc<Self>>) -> Miss {
+    fn make_room(mut held: Vec<Arc<Self>>) -> Result<(), Miss> {
         held.sort_by_key(|holding| holding.life.used());
-        let _one_or_none = held.iter().any(|holding| holding.close_if_unused());
-        Miss::NotYet(format!("a node holds at most {HELD_MAX} shares"))
+        let has_closed = held.iter().any(|holding| holding.close_if_unused());
+        let text = || format!("this node holds {} shares, and all are in use", held.len());
+        has_closed.then_some(()).ok_or_else(|| Miss::NotYet(text()))
     }
 
     /// Reports the usage while it changes.
@@ -253,6 +254,7 @@ impl Held for Holding {
             if files.is_lost() || (is_unused && files.is_idle()) {
                 return;
             }
+            files.trim_replies(self.life.env.now());
             if let Some(usage) = usage_of(files).filter(|usage| Some(*usage) != reported) {
                 match self.reporter.report(usage, false).await {
                     Ok(()) => reported = Some(usage),

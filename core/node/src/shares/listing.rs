@@ -11,10 +11,8 @@ use std::time::Duration;
 
 use hedgerow_env::{Env, Instant, NodeId, VirtualDiskId};
 use hedgerow_namespace::files::{FileError, FileHandle, Share};
-use hedgerow_net::GroupClient;
-use hedgerow_protocol::{
-    DedicatedProxies, DiskEntries, DiskEntry, DiskRecord, DiskState, QosLimits,
-};
+use hedgerow_net::{DiskListUpdate, GroupClient};
+use hedgerow_protocol::{DedicatedProxies, DiskEntry, DiskRecord, DiskState, QosLimits};
 use hedgerow_proxy::Proxy;
 
 use super::holder::Holder;
@@ -47,9 +45,9 @@ pub(super) struct Known {
 }
 
 /// One list.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Listed {
-    revision: Option<u64>,
+    by_name: BTreeMap<String, VirtualDiskId>,
     by_id: BTreeMap<VirtualDiskId, Arc<Known>>,
     exported: BTreeMap<String, Arc<Share>>,
 }
@@ -63,11 +61,13 @@ impl Listed {
         self.exported.values().cloned().collect()
     }
 
-    pub(super) fn exported_records(&self) -> Vec<DiskRecord> {
-        let known = self
-            .exported
-            .values()
-            .filter_map(|share| self.get(share.id));
+    /// The exported shares, or those of them that have these `names`.
+    pub(super) fn exported_records(&self, names: Option<&[String]>) -> Vec<DiskRecord> {
+        let shares = match names {
+            Some(names) => names.iter().filter_map(|it| self.exported_as(it)).collect(),
+            None => self.exported(),
+        };
+        let known = shares.iter().filter_map(|share| self.get(share.id));
         known.map(|known| known.record.clone()).collect()
     }
 
@@ -79,6 +79,7 @@ impl Listed {
 #[derive(Default)]
 struct State {
     listed: Option<Arc<Listed>>,
+    revision: Option<u64>,
     /// When it was requested.
     asked: Instant,
     /// Requests are numbered from 1: the newest that was begun, that has ended, and that was answered.
@@ -176,46 +177,38 @@ impl Listing {
     pub(super) async fn fresh(&self) -> Result<Arc<Listed>, FileError> {
         let stale = self.state().begun;
         let mut next = self.turn.lock().await;
-        let (last, ended, answered) = {
+        if self.state().ended > stale {
             let state = self.state();
-            (state.listed.clone(), state.ended, state.answered)
-        };
-        if ended > stale {
             let unanswered = || unavailable("the root does not say which shares there are");
-            return last.filter(|_| answered > stale).ok_or_else(unanswered);
+            return (state.listed.clone().filter(|_| state.answered > stale))
+                .ok_or_else(unanswered);
         }
         self.env.sleep_until(*next).await;
-        let asked = self.env.now();
+        let (asked, known) = (self.env.now(), self.state().revision);
         self.state_mut().begun += 1;
-        let result = self.request(last).await;
+        let result = self.groups.disk_list_since(known, LIST_TIMEOUT).await;
         *next = self.env.now() + LIST_GAP;
         let mut state = self.state_mut();
         state.ended = state.begun;
-        let listed = result?;
-        state.answered = state.begun;
-        (state.listed, state.asked) = (Some(Arc::clone(&listed)), asked);
+        if let Some(update) = result.map_err(|error| root_unavailable(&error))? {
+            // It is copied only if a request still looks at it.
+            self.update(Arc::make_mut(state.listed.get_or_insert_default()), &update);
+            state.revision = update.list.revision();
+        }
+        (state.answered, state.asked) = (state.begun, asked);
+        let listed = state.listed.clone().unwrap_or_default();
         drop(state);
         self.holder.follow(&listed);
         Ok(listed)
     }
 
-    async fn request(&self, last: Option<Arc<Listed>>) -> Result<Arc<Listed>, FileError> {
-        let last = last.unwrap_or_default();
-        let entries = match last.revision {
-            Some(revision) => (self.groups.disk_entries_unless(revision, LIST_TIMEOUT)).await,
-            None => self.groups.disk_entries(None, LIST_TIMEOUT).await.map(Some),
-        };
-        let entries = entries.map_err(|error| root_unavailable(&error))?;
-        Ok(entries.map_or(last, |entries| Arc::new(self.listed(&entries))))
-    }
-
-    fn listed(&self, entries: &DiskEntries) -> Listed {
-        let mut listed = Listed {
-            revision: entries.revision(),
-            ..Listed::default()
-        };
-        let proxies = entries.dedicated_proxies().ok();
-        for entry in &entries.entries {
+    fn update(&self, listed: &mut Listed, update: &DiskListUpdate) {
+        for (name, disk) in update.take_outdated(&mut listed.by_name) {
+            listed.by_id.remove(&disk);
+            listed.exported.remove(&name);
+        }
+        let proxies = update.list.dedicated_proxies().ok();
+        for entry in &update.list.entries {
             let Some(known) = self.describe(entry, proxies.as_ref()) else {
                 continue;
             };
@@ -223,9 +216,9 @@ impl Listing {
                 let name = entry.record.name.clone();
                 listed.exported.insert(name, Arc::clone(&known.share));
             }
+            (listed.by_name).insert(entry.record.name.clone(), entry.record.disk);
             listed.by_id.insert(entry.record.disk, Arc::new(known));
         }
-        listed
     }
 
     /// `None` unless the disk is a share. What cannot be read of one keeps it from being exported.
@@ -243,18 +236,20 @@ impl Listing {
         let exported = rules.as_ref().filter(|_| is_exported);
         let exports = exported.map(|rules| exports::of(rules, record.tenant));
         let (exports, tls) = exports.unwrap_or_default();
+        let qos = rules.map(|rules| rules.qos).unwrap_or_default();
         Some(Known {
             share: Arc::new(Share {
                 id: record.disk,
                 name: record.name.clone(),
                 exports,
                 tls,
+                is_limited: qos != QosLimits::default(),
             }),
             record: record.clone(),
             root: FileHandle::root_in(record.disk, shape.epoch()),
             size_bytes: shape.size_bytes,
             redundancy: Redundancy::of(entry),
-            qos: rules.map(|rules| rules.qos).unwrap_or_default(),
+            qos,
             is_served,
             is_exported,
         })

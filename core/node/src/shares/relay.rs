@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use bytes::Bytes;
 use hedgerow_env::metrics::Counter;
 use hedgerow_env::{Env, NodeId, VirtualDiskId};
 use hedgerow_namespace::files::{FileError, FormerGateway, Forwarded, RemoteHolder};
@@ -27,10 +28,12 @@ use crate::forwarding::Forwarding;
 const CALL_TIMEOUT: Duration = Duration::from_secs(45);
 /// A holder answers a probe from memory.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// An attach takes a few requests to the root and the shards.
+const TAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a request waits for a slot.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Holders that are remembered. Finding one again takes one question to the root.
-const HINTS_MAX: usize = 4096;
+const HINTS_MAX: usize = 16_384;
 
 pub(super) struct Relay {
     env: Env,
@@ -86,9 +89,24 @@ impl Relay {
 
     /// The share's attachment at `node`, if that serves it to clients.
     pub(super) async fn probe(&self, node: NodeId, share: VirtualDiskId) -> Option<RemoteHolder> {
-        let message = Message::new(encode(&ShareForward::Probe(share)), "");
+        let probe = (ShareForward::Probe(share), PROBE_TIMEOUT);
+        self.ask_to_serve(node, share, probe).await
+    }
+
+    /// The share's attachment at `node`, which attaches it for this node's clients if it has room.
+    pub(super) async fn hand_to(&self, node: NodeId, share: VirtualDiskId) -> Option<RemoteHolder> {
+        let take = (ShareForward::Take(share), TAKE_TIMEOUT);
+        self.ask_to_serve(node, share, take).await
+    }
+
+    async fn ask_to_serve(
+        &self,
+        node: NodeId,
+        share: VirtualDiskId,
+        (request, timeout): (ShareForward, Duration),
+    ) -> Option<RemoteHolder> {
         let (ShareForwardReply::Serves(attachment), _) =
-            self.call(node, message, PROBE_TIMEOUT).await
+            self.call(node, &request, Bytes::new(), timeout).await
         else {
             return None;
         };
@@ -125,9 +143,12 @@ impl Relay {
             Liveness::Unknown => FormerGateway::InUse,
             Liveness::Up => {
                 let question = ShareForward::HasServed(client.to_string());
-                let message = Message::new(encode(&question), "");
                 // A node that has just died is still listed as up.
-                match self.call(former, message, PROBE_TIMEOUT).await.0 {
+                match self
+                    .call(former, &question, Bytes::new(), PROBE_TIMEOUT)
+                    .await
+                    .0
+                {
                     ShareForwardReply::HasServed(false) | ShareForwardReply::Unavailable(_) => {
                         FormerGateway::Left
                     }
@@ -159,20 +180,22 @@ impl Relay {
         };
         let turns = self.env.timeout(SLOT_TIMEOUT, turns).await;
         let _slots = turns.map_err(|_| unavailable("the share's holder is busy"))?;
-        let head = encode(&ShareForward::Request {
+        let head = ShareForward::Request {
             disk: holder.share,
             attachment: holder.attachment,
             fence: self.fence.load(SeqCst),
             nonce: self.forwarding.nonce(),
             head: request.head,
-        });
+        };
         self.forwarded.increment();
-        let message = Message::new(head, request.payload);
         let mut pending = Pending {
             relay: self,
             is_known: false,
         };
-        let result = match self.call(holder.node, message, CALL_TIMEOUT).await {
+        let result = match self
+            .call(holder.node, &head, request.payload, CALL_TIMEOUT)
+            .await
+        {
             (ShareForwardReply::Served(head), payload) => Ok(Forwarded { head, payload }),
             (ShareForwardReply::Unavailable(reason), _) => Err(unavailable(reason)),
             _ => Err(FileError::Unknown),
@@ -188,17 +211,22 @@ impl Relay {
     async fn call(
         &self,
         node: NodeId,
-        message: Message,
+        request: &ShareForward,
+        payload: Bytes,
         timeout: Duration,
-    ) -> (ShareForwardReply, bytes::Bytes) {
+    ) -> (ShareForwardReply, Bytes) {
         let not_run = |why: &dyn std::fmt::Display| {
             let node = self.directory.node_name(node);
             ShareForwardReply::Unavailable(format!("the share's holder, {node}: {why}"))
         };
         let Some(address) = self.directory.address_of(node) else {
-            return (not_run(&"it is not known"), bytes::Bytes::new());
+            return (not_run(&"it is not known"), Bytes::new());
         };
-        let options = CallOptions::within(timeout);
+        let options = CallOptions {
+            least_version: request.since_version(),
+            ..CallOptions::within(timeout)
+        };
+        let message = Message::new(encode(request), payload);
         let (peer, service) = (Peer::new(address, node), ServiceId(SERVICE_SHARES));
         let reply = match (self
             .forwarding
@@ -220,6 +248,6 @@ impl Relay {
             ) => not_run(&error),
             Err(_) => ShareForwardReply::Unknown,
         };
-        (reply, bytes::Bytes::new())
+        (reply, Bytes::new())
     }
 }

@@ -25,11 +25,19 @@ async fn with_photos() -> (Cluster, [Machine; 3]) {
     (cluster, nodes)
 }
 
+fn traced(
+    store: &hedgerow_namespace::ObjectStore,
+    trace: &RequestTrace,
+) -> hedgerow_namespace::ObjectStore {
+    let (trace, host) = (trace.clone(), None);
+    store.within(&hedgerow_protocol::RequestScope { trace, host })
+}
+
 /// Begins an upload as the gateway of `machine` does.
 async fn begin(machine: &Machine) -> (RequestTrace, Bucket, Staging) {
     let store = machine.node.objects();
     let trace = store.service().trace(IoKind::Write);
-    let bucket = store.traced(&trace).bucket("photos").await.unwrap();
+    let bucket = traced(&store, &trace).bucket("photos").await.unwrap();
     let staging = bucket.stage(None).unwrap();
     (trace, bucket, staging)
 }
@@ -125,7 +133,7 @@ async fn a_download_that_fails_on_corrupt_data_is_not_blamed_on_the_holder() {
     }
     let store = nodes[1].node.objects();
     let trace = store.service().trace(IoKind::Read);
-    let bucket = store.traced(&trace).bucket("photos").await.unwrap();
+    let bucket = traced(&store, &trace).bucket("photos").await.unwrap();
     let opened = bucket.get("key", VersionChoice::Current, ObjectRange::All);
     if let Ok(mut download) = opened.await {
         download.next().await.unwrap_err();

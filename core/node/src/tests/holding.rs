@@ -26,6 +26,7 @@ impl From<String> for Missed {
 impl Held for Plain {
     const NAMES: Names = Names {
         component: "test",
+        plural: "things",
         holding_task: "test-holding",
         release_task: "test-release",
         rounds_task: "test-visits",
@@ -39,8 +40,8 @@ impl Held for Plain {
         &self.0
     }
 
-    fn make_room(_held: Vec<Arc<Self>>) -> Missed {
-        Missed
+    fn make_room(_held: Vec<Arc<Self>>) -> Result<(), Missed> {
+        Err(Missed)
     }
 
     async fn tend(&self) {

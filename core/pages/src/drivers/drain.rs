@@ -53,6 +53,8 @@ struct Left {
     /// Shards that did not report.
     silent_shards: u64,
     is_splitting: bool,
+    /// Whether some copy waits for room.
+    lacks_room: bool,
 }
 
 impl Left {
@@ -64,6 +66,12 @@ impl Left {
             let left = format!("{} left", counted(containers, "container"));
             parts.push(match self.holdings.blocked_containers {
                 0 => left,
+                blocked if self.lacks_room => {
+                    format!(
+                        "{left}, {blocked} {} more room or another node",
+                        need(blocked)
+                    )
+                }
                 blocked => format!("{left}, {blocked} {} another node", need(blocked)),
             });
         }
@@ -116,6 +124,8 @@ impl Survey {
             blocked_replicas: count(blocked.count()),
             silent_shards: count(self.table.distinct().len() - self.reports.len()),
             is_splitting: self.split.is_some(),
+            lacks_room: (self.reports.iter().flat_map(|report| &report.disks))
+                .any(|disk| disk.waiting_for_room_bytes() > 0),
         }
     }
 

@@ -25,6 +25,7 @@ mod history;
 mod leaders;
 mod leases;
 mod members;
+mod policies;
 mod recall;
 mod reconcile;
 mod rejoin;

@@ -3,29 +3,32 @@
 //!
 //! Invariants: a store that the view does not list counts as failed only after a linearizable view,
 //! read later than the placement that names it, lacks it too; a copy is deleted only after the stores
-//! that replace it have answered; while nothing changes, nothing is read, sent or proposed.
+//! that replace it have answered; a move begins only after its target has answered a claim, unless it may
+//! fill the pool; while nothing changes, nothing is read, sent or proposed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use hedgerow_env::{GroupId, Instant, StoreId, VirtualDiskId, event};
+use futures_util::future::{join, join_all};
+use hedgerow_env::{FamilyId, GroupId, Instant, StoreId, VirtualDiskId, event};
 use hedgerow_protocol::{
-    ClusterView, DiskEntries, Extensions, ReplicationReport, ShardCommand, TierSettings,
+    ClusterView, Extensions, PoolFill, ReplicationReport, ShardCommand, TierSettings,
 };
 
 use super::Drivers;
 use crate::placement::{Policies, Stores};
-use crate::reconcile::{Cluster, Fill, FillLevels, Horizon, Progress, Queue, StuckFills, Walk};
+use crate::reconcile::{
+    Bytes, Claims, Cluster, Fill, FillLevels, Horizon, Progress, Rooms, StuckFills, Walk,
+};
 use crate::replica::GroupReplica;
-use crate::service::{Indexes, ReportDesk, read_local};
+use crate::service::{ReportDesk, Wanted, read_local};
 use crate::shard::work::Cursor;
 use crate::shard::{forget, survey};
 use crate::state::View;
 
 /// One question to the root; the walk goes on with what it knows if there is no answer.
-const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a store has to show that it still runs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two attempts to reach the root, so that its absence does not slow every walk.
@@ -45,7 +48,8 @@ const DECISION_POLL: Duration = Duration::from_millis(5);
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Inputs {
     cluster: Arc<Cluster>,
-    view: Indexes,
+    /// The state's index at which the policies were listed, and the revision of the settings.
+    rules: (u64, u64),
     placements: u64,
     stuck_fills: BTreeSet<Fill>,
 }
@@ -58,6 +62,8 @@ struct Walked {
     is_unsettled: bool,
     /// When containers may have become hot or cold.
     tiers_due_at: Option<Instant>,
+    /// When claims have to be renewed, or stores asked for room again.
+    claims_due_at: Option<Instant>,
 }
 
 /// The reconciler of one shard in one term.
@@ -67,12 +73,15 @@ struct Reconciler {
     replica: Arc<dyn GroupReplica>,
     desk: Arc<ReportDesk>,
     fill_levels: FillLevels,
+    claims: Claims,
     progress: Progress,
     stuck_fills: StuckFills,
     horizon: Horizon,
     /// Whether the view and the policies were fetched in this term.
     is_synced: bool,
     root_retry_at: Instant,
+    /// The end of the pause after the last walk over all containers.
+    next_walk_at: Instant,
     /// Members that a linearizable view did not list.
     vanished: BTreeSet<StoreId>,
     /// Disks with containers here that the root no longer lists.
@@ -96,40 +105,6 @@ impl Drivers {
             }
         }
     }
-
-    /// Fetches the view and the disks' policies whenever a shard that is led here asks for them.
-    pub(super) async fn fetch_policies(self) {
-        let cache = self.service.policies();
-        loop {
-            cache.refreshes.asked().await;
-            let requests = cache.refreshes.take();
-            if requests.is_empty() {
-                continue;
-            }
-            if self.client.cluster_view(ROOT_TIMEOUT).await.is_err() {
-                continue;
-            }
-            let state = self.client.directory().view().state;
-            if let Some(list) = self.disks_with_data().await {
-                cache.set(Policies::new(&state, &list.entries));
-                for ((), done) in requests {
-                    // One that gave up does not want to know.
-                    done.send(()).ok();
-                }
-            }
-        }
-    }
-
-    /// The disks, and the deleted ones whose data is kept. Those are asked for second, so a deletion
-    /// in between hides no disk. An undelete may, but it raises the policy index.
-    async fn disks_with_data(&self) -> Option<DiskEntries> {
-        let mut list = self.client.disk_entries(None, ROOT_TIMEOUT).await.ok()?;
-        if list.has_retained() {
-            let retained = self.client.retained_disks(ROOT_TIMEOUT).await.ok()?;
-            list.entries.extend(retained);
-        }
-        Some(list)
-    }
 }
 
 impl Reconciler {
@@ -142,11 +117,13 @@ impl Reconciler {
             group,
             replica,
             fill_levels: FillLevels::default(),
+            claims: Claims::default(),
             progress: Progress::default(),
             stuck_fills: StuckFills::default(),
             horizon: Horizon::default(),
             is_synced: false,
             root_retry_at: Instant::default(),
+            next_walk_at: Instant::default(),
             vanished: BTreeSet::new(),
             deleted: BTreeSet::new(),
             walked: None,
@@ -158,13 +135,26 @@ impl Reconciler {
         let (env, pause) = (self.drivers.env.clone(), self.drivers.config.round);
         self.horizon
             .advance(env.now(), self.replica.applied_index());
-        let requests = self.desk.requests.take();
-        let is_reporting = !requests.is_empty();
+        let mut requests = self.desk.requests.take();
         let view = self.drivers.client.directory().view();
-        let is_met = |wanted: &Indexes| wanted.are_met_by(view.topology.index, view.state.index);
+        let is_met = |it: &Wanted| it.view.are_met_by(view.topology.index, view.state.index);
         if !requests.iter().all(|(wanted, _)| is_met(wanted)) {
             self.fetch_view().await;
         }
+        let disks: Option<Vec<_>> = requests.iter().map(|it| it.0.disks.as_ref()).collect();
+        let disks = BTreeSet::from_iter(disks.into_iter().flatten().flatten().copied());
+        if !disks.is_empty()
+            && let Some(report) = self.report_on(disks).await
+        {
+            for (_, answer) in requests.drain(..) {
+                answer.send(Some(Arc::clone(&report))).ok();
+            }
+            // Reports on single disks do not hasten the walks over all.
+            if env.now() < self.next_walk_at {
+                return self.next_walk_at.since(env.now());
+            }
+        }
+        let is_reporting = !requests.is_empty();
         if !is_reporting && !self.is_due() {
             return pause;
         }
@@ -184,7 +174,7 @@ impl Reconciler {
                 .send((!walk.is_receiving).then(|| Arc::clone(&report)))
                 .ok();
         }
-        let mut commands = self.admit(std::mem::take(&mut walk.queue)).await;
+        let mut commands = self.admit(&mut walk).await;
         commands.extend(self.forgettable(&view, &walk).await);
         let deadline = env.now() + PROPOSING_TIME.max(took);
         for some in commands.chunks(PROPOSAL_COMMANDS) {
@@ -201,32 +191,75 @@ impl Reconciler {
         } else {
             pause / 4
         };
+        self.next_walk_at = env.now() + pause.max(took * 2);
         pause.max(took * 2)
     }
 
-    /// The commands of `queue`, without those that delete a copy for that of a silent store. A view shows a
-    /// dead node as up for some seconds.
-    async fn admit(&mut self, mut queue: Queue) -> Vec<ShardCommand> {
+    /// The report on `disks`, from a walk over their containers alone. `None` if that takes more than
+    /// the leader knows now, which a walk over all containers then finds out.
+    async fn report_on(
+        &mut self,
+        disks: BTreeSet<(FamilyId, VirtualDiskId)>,
+    ) -> Option<Arc<ReplicationReport>> {
+        let view = self.drivers.client.directory().view();
+        let policies = self.drivers.service.policies().get();
+        let inputs = self.inputs(&view, &policies);
+        self.catch_up().await?;
+        let mut walk = self.begin_walk((&inputs, policies), true);
+        walk.only = Some(disks);
+        let walk = self.survey(walk, true).await?;
+        let is_informed = !walk.is_receiving && !self.needs_root(&view, &walk);
+        is_informed.then(|| Arc::new(sums(&view, &walk)))
+    }
+
+    /// The commands of `walk` that fit their stores, without those that delete a copy for that of a
+    /// silent store. A view shows a dead node as up for some seconds.
+    async fn admit(&mut self, walk: &mut Walk) -> Vec<ShardCommand> {
+        let mut queue = std::mem::take(&mut walk.queue);
         let removals = std::mem::take(&mut queue.removals);
-        let mut commands = queue.admit();
+        let (moves, incoming) = (queue.admit(), &walk.incoming);
+        self.claims.retain(|store| walk.is_up(store));
+        let wishes = self.claims.wishes(self.drivers.env.now(), incoming, &moves);
         let stores = BTreeSet::from_iter(removals.values().flatten().copied());
         let (client, group) = (&self.drivers.client, self.group);
         let probe = |store| async move {
             let has_answered = client.hint(group, store, PROBE_TIMEOUT).await;
             (!has_answered).then_some(store)
         };
-        let silent = join_all(stores.into_iter().map(probe)).await;
+        let probes = join_all(stores.into_iter().map(probe));
+        let (silent, answers) = join(probes, self.claim(&wishes)).await;
         let silent = BTreeSet::from_iter(silent.into_iter().flatten());
+        let admission = self.claims.decide((incoming, &wishes), moves, &answers);
+        let mut corrections = admission.corrections;
+        corrections.retain(|store, _| answers.contains_key(store));
+        self.claim(&corrections).await;
+        let mut commands = admission.commands;
         commands.retain(|command| match command {
             ShardCommand::Place { container, .. } => {
                 (removals.get(container).into_iter().flatten()).all(|it| !silent.contains(it))
             }
             _ => true,
         });
-        if !silent.is_empty() {
+        if !silent.is_empty() || admission.has_news {
             self.walked = None;
         }
+        if let Some(walked) = &mut self.walked {
+            walked.claims_due_at = self.claims.due_at(walk.waits_for_room);
+        }
         commands
+    }
+
+    /// Sends the shard's claims, and returns the answers that came.
+    async fn claim(&self, claims: &Bytes) -> BTreeMap<StoreId, PoolFill> {
+        let (client, group) = (&self.drivers.client, self.group);
+        let claim = |(store, bytes): (StoreId, u64)| async move {
+            Some((
+                store,
+                client.claim(group, store, bytes, PROBE_TIMEOUT).await?,
+            ))
+        };
+        let answers = join_all(claims.clone().into_iter().map(claim)).await;
+        answers.into_iter().flatten().collect()
     }
 
     fn inputs(&mut self, view: &ClusterView, policies: &Policies) -> Inputs {
@@ -234,16 +267,15 @@ impl Reconciler {
         let cluster = Cluster {
             balance: self.fill_levels.observe(self.drivers.env.now(), &stores),
             stores,
+            rooms: Rooms::default(),
+            fill_limit_percent: view.state.settings.settings.fill_limit_percent(),
             has_current_rules: self.is_synced && policies.is_current(&view.state),
             rebalances: view.state.settings.settings.rebalance,
             is_held: view.state.settings.settings.is_held(),
         };
         Inputs {
             cluster: Arc::new(cluster),
-            view: Indexes {
-                topology: view.topology.index,
-                state: view.state.index,
-            },
+            rules: (policies.state_index, view.state.settings.revision),
             placements: self.desk.placements(),
             stuck_fills: self.stuck_fills.at(self.drivers.env.now()),
         }
@@ -258,6 +290,7 @@ impl Reconciler {
             let is_time = now.since(last.at) >= SETTLED_PAUSE;
             last.inputs != inputs
                 || last.tiers_due_at.is_some_and(|due_at| now >= due_at)
+                || last.claims_due_at.is_some_and(|due_at| now >= due_at)
                 || last.applied != self.replica.applied_index() && (last.is_unsettled || is_time)
         })
     }
@@ -312,7 +345,12 @@ impl Reconciler {
             walk.stores.contains_key(store) && view.topology.node_of(*store).is_none()
         });
         let cache = self.drivers.service.policies();
-        if cache.refreshes.ask(()).await.is_some() {
+        if cache
+            .refreshes
+            .ask(Vec::from_iter(walk.unknown_disks.iter().copied()))
+            .await
+            .is_some()
+        {
             self.deleted.clone_from(&walk.unknown_disks);
             self.is_synced = true;
         }
@@ -328,11 +366,43 @@ impl Reconciler {
         }
         // Taken before the state is read: an entry applied in between is looked at again.
         let applied = self.replica.applied_index();
-        let mut walk = Walk::new(Arc::clone(&inputs.cluster), policies, is_reporting);
-        walk.stuck_fills.clone_from(&inputs.stuck_fills);
+        let mut walk = self.begin_walk((&inputs, policies), is_reporting);
         let tiers = view.state.settings.settings.tiers();
         self.give_heat(&mut walk, tiers);
-        let horizon = self.horizon.advance(self.drivers.env.now(), applied);
+        let walk = self.survey(walk, is_reporting).await?;
+        if walk.is_receiving {
+            // Reports still go to the shard that is being split.
+            self.desk.heat().restart();
+        }
+        let now = self.drivers.env.now();
+        self.stuck_fills.observe(now, &walk.fills);
+        self.walked = Some(Walked {
+            inputs,
+            applied,
+            at: now,
+            tiers_due_at: walk.tiering.is_watching.then(|| now + tiers.period()),
+            claims_due_at: None,
+            is_unsettled: walk.is_unsettled || walk.is_splitting,
+        });
+        Some(walk)
+    }
+
+    fn begin_walk(&self, (inputs, policies): (&Inputs, Arc<Policies>), is_reporting: bool) -> Walk {
+        // Not among the inputs: fill levels in bytes change with every write.
+        let cluster = Cluster {
+            rooms: self.claims.rooms.clone(),
+            ..Cluster::clone(&inputs.cluster)
+        };
+        let mut walk = Walk::new(Arc::new(cluster), policies, is_reporting);
+        walk.stuck_fills.clone_from(&inputs.stuck_fills);
+        walk
+    }
+
+    /// Gives `walk` its containers.
+    async fn survey(&mut self, mut walk: Walk, is_reporting: bool) -> Option<Walk> {
+        let horizon = self
+            .horizon
+            .advance(self.drivers.env.now(), self.replica.applied_index());
         let mut cursor = Cursor::new();
         loop {
             let shards = self
@@ -357,23 +427,9 @@ impl Reconciler {
                 }
             };
             if cursor.is_empty() {
-                break;
+                return Some(walk);
             }
         }
-        if walk.is_receiving {
-            // Reports still go to the shard that is being split.
-            self.desk.heat().restart();
-        }
-        let now = self.drivers.env.now();
-        self.stuck_fills.observe(now, &walk.fills);
-        self.walked = Some(Walked {
-            inputs,
-            applied,
-            at: now,
-            tiers_due_at: walk.tiering.is_watching.then(|| now + tiers.period()),
-            is_unsettled: walk.is_unsettled || walk.is_splitting,
-        });
-        Some(walk)
     }
 
     fn give_heat(&self, walk: &mut Walk, settings: TierSettings) {
@@ -399,17 +455,8 @@ impl Reconciler {
     }
 
     fn report(&mut self, view: &ClusterView, walk: &Walk) -> ReplicationReport {
-        // A walk by older rules plans no moves, so its report would call a policy change complete.
-        let is_current = walk.disks.is_empty() || walk.has_current_rules();
-        let now = self.drivers.env.now();
-        let mut report = ReplicationReport {
-            topology_index: view.topology.index,
-            state_index: if is_current { view.state.index } else { 0 },
-            disks: walk.disks.values().cloned().collect(),
-            stores: walk.stores.values().cloned().collect(),
-            activities: self.progress.update(now, &walk.work),
-            extensions: Extensions::default(),
-        };
+        let (now, mut report) = (self.drivers.env.now(), sums(view, walk));
+        report.activities = self.progress.update(now, &walk.work);
         report.add_work_periods(self.progress.periods(now));
         report
     }
@@ -440,5 +487,19 @@ impl Reconciler {
             walked.is_unsettled |= !commands.is_empty();
         }
         commands
+    }
+}
+
+/// The report of `walk`, without the progress of work.
+fn sums(view: &ClusterView, walk: &Walk) -> ReplicationReport {
+    // A walk by older rules plans no moves, so its report would call a policy change complete.
+    let is_current = walk.disks.is_empty() || walk.has_current_rules();
+    ReplicationReport {
+        topology_index: view.topology.index,
+        state_index: if is_current { view.state.index } else { 0 },
+        disks: walk.disks.values().cloned().collect(),
+        stores: walk.stores.values().cloned().collect(),
+        activities: Vec::new(),
+        extensions: Extensions::default(),
     }
 }

@@ -38,5 +38,3 @@ pub(crate) use tiers::place_tiered;
 
 /// Most members in all states: twice the most copies, so that each may rest beside its substitute.
 pub(crate) const MEMBERS_MAX: usize = 2 * hedgerow_protocol::REPLICATION_FACTOR_MAX as usize;
-/// Coded data changes its form only below this fill level.
-pub(crate) const GROWTH_PERCENT_MAX: u8 = 90;

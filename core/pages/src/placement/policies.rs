@@ -10,11 +10,16 @@ use hedgerow_protocol::{ClusterState, DiskEntry, DiskState, DomainId, KeptCopies
 use super::{Protection, Rules};
 use crate::read_graph::ReadGraph;
 
+/// A shorter listing counts as this long.
+const LISTED_MIN: usize = 32;
+
 /// One listing of the root's disks.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Policies {
     /// The listing is at least as new as the cluster state with this index.
     pub(crate) state_index: u64,
+    /// The disks in the listing.
+    listed: usize,
     /// Each disk that a live disk reads.
     disks: BTreeMap<VirtualDiskId, Protection>,
     /// Each deduplication domain that a live disk may refer to.
@@ -37,10 +42,9 @@ impl Policies {
             DiskState::Deleting => false,
         });
         for entry in live.clone() {
-            let domain = entry.options.dedup_domain().map(DomainId);
-            policies.add(entry.record.disk, &Rules::of_entry(entry), domain);
-            (policies.sizes).insert(entry.record.disk, entry.record.size_bytes);
+            policies.add_entry(entry);
         }
+        policies.listed = policies.sizes.len();
         let graph = ReadGraph::new(entries);
         for entry in live.filter(|_| !active(Mutant::CloneDemandIgnored)) {
             let (heir, rules) = (entry.record.disk, Rules::of_entry(entry));
@@ -51,6 +55,18 @@ impl Policies {
             }
         }
         policies
+    }
+
+    /// Whether it has doubled since the listing. Only a new one leaves out the disks that were deleted.
+    pub(crate) fn has_doubled(&self) -> bool {
+        self.sizes.len() > 2 * self.listed.max(LISTED_MIN)
+    }
+
+    /// Adds a live disk, without regard to its ancestors.
+    pub(crate) fn add_entry(&mut self, entry: &DiskEntry) {
+        let domain = entry.options.dedup_domain().map(DomainId);
+        self.add(entry.record.disk, &Rules::of_entry(entry), domain);
+        (self.sizes).insert(entry.record.disk, entry.record.size_bytes);
     }
 
     /// Adds a live disk, as the owner of its data and as one of its domain's.

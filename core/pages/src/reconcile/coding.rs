@@ -9,7 +9,7 @@ use hedgerow_env::{ContainerId, VirtualDiskId};
 use hedgerow_protocol::{CodedUsage, DiskReplication};
 
 use super::{Cluster, Container};
-use crate::placement::{GROWTH_PERCENT_MAX, Policies, Rules, place_among, stripes};
+use crate::placement::{Policies, Rules, place_among, stripes};
 
 #[derive(Debug, Default)]
 pub(super) struct CodingSums {
@@ -42,7 +42,9 @@ impl CodingSums {
         let wanted = rules.erasure.map_or(home, |it| home.companion(it.scheme));
         let writable = Vec::from_iter(container.writable().map(|it| it.store));
         let mut known = writable.iter().filter_map(|it| stores.get(*it));
-        if (id == home || id == wanted) && known.any(|it| it.used_percent >= GROWTH_PERCENT_MAX) {
+        if (id == home || id == wanted)
+            && known.any(|it| it.used_percent >= cluster.fill_limit_percent)
+        {
             self.crowded.insert(home);
         }
         let overruled = policies.why_uncoded(home.disk);
@@ -79,7 +81,7 @@ impl CodingSums {
         let stuck = BTreeSet::from_iter(stuck.map(|home| home.disk));
         for (disk, mut sums) in self.disks {
             let lack_of_room = stuck.contains(&disk).then(|| {
-                format!("coded data changes its form only in pools below {GROWTH_PERCENT_MAX} %")
+                "coded data changes its form only in pools below rebuild-fill-limit".into()
             });
             sums.usage.obstacle = sums.usage.obstacle.or(lack_of_room).or(sums.overruled);
             let report = reports.entry(disk).or_default();

@@ -4,10 +4,12 @@
 //! that it replaces rests, unless the draft itself added it.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 
 use hedgerow_env::StoreId;
 use hedgerow_protocol::MemberState;
 
+use super::room::Target;
 use super::{Cluster, Container, Member};
 use crate::placement::{
     Candidate, Deviation, Fitness, MEMBERS_MAX, Misfit, Rules, Store, candidates, is_spread,
@@ -22,6 +24,8 @@ pub(super) struct Draft<'a> {
     /// Every store within the disk's data centres.
     pub(super) pool: Vec<Candidate<'a>>,
     ideal: OnceCell<Vec<&'a Store>>,
+    /// The new members whose pools may be filled to another level than the fill limit.
+    pub(super) limits: BTreeMap<StoreId, u8>,
 }
 
 impl<'a> Draft<'a> {
@@ -33,6 +37,7 @@ impl<'a> Draft<'a> {
             members: container.members.clone(),
             pool: candidates(container.id, &cluster.stores, rules),
             ideal: OnceCell::new(),
+            limits: BTreeMap::new(),
         }
     }
 
@@ -212,6 +217,21 @@ impl<'a> Draft<'a> {
             && self.has_place_for(store, leaving)
     }
 
+    /// `store` as a new member that may fill its pool to `limit_percent`.
+    pub(super) fn target(&self, store: StoreId, limit_percent: u8) -> Target {
+        Target {
+            store,
+            bytes: self.container.stored_bytes,
+            limit_percent,
+        }
+    }
+
+    /// Whether the container may fit into `store` within `limit_percent`. A member that returns has
+    /// had its room before.
+    pub(super) fn may_fit(&self, store: &Store, limit_percent: u8) -> bool {
+        !self.is_new(store.id) || (self.cluster.rooms).may_fit(self.target(store.id, limit_percent))
+    }
+
     /// The best `suitable` store that could be added in place of `leaving`.
     pub(super) fn newcomer(
         &self,
@@ -279,6 +299,12 @@ impl<'a> Draft<'a> {
         {
             member.state = MemberState::Resting;
         }
+    }
+
+    /// As [`Draft::replace`], for a move that has another limit than the fill limit.
+    pub(super) fn replace_within(&mut self, leaving: StoreId, store: &Store, limit_percent: u8) {
+        self.replace(leaving, store);
+        self.limits.insert(store.id, limit_percent);
     }
 
     pub(super) fn replace(&mut self, leaving: StoreId, store: &Store) {

@@ -46,12 +46,16 @@ impl Balance {
 
     /// Whether rebalancing may move `bytes` to `store`.
     pub(super) fn accepts(&self, store: &Store, bytes: u64) -> bool {
-        let added = bytes.saturating_mul(100) / store.capacity_bytes.max(1);
-        let limit = (self.mean_of(store) + ACCEPT_ABOVE_MEAN).min(ACCEPT_PERCENT);
         store.fitness() == Fitness::Good
             && !store.may_stop()
             && !self.is_cooling(store.id)
-            && added.saturating_add(store.used_percent.into()) <= limit
+            && store.percent_with(bytes) <= self.limit_percent(store).into()
+    }
+
+    /// How far rebalancing may fill `store`.
+    pub(super) fn limit_percent(&self, store: &Store) -> u8 {
+        let limit = (self.mean_of(store) + ACCEPT_ABOVE_MEAN).min(ACCEPT_PERCENT);
+        u8::try_from(limit).expect("at most 85")
     }
 
     fn mean_of(&self, store: &Store) -> u64 {

@@ -57,7 +57,9 @@ impl<'a> Draft<'a> {
         }
         for member in self.leavers() {
             let suitable = |store: &Store| {
-                store.fitness() == Fitness::Good && !self.would_need(store, Some(member.store))
+                store.fitness() == Fitness::Good
+                    && !self.would_need(store, Some(member.store))
+                    && self.may_fit(store, self.cluster.fill_limit_percent)
             };
             if let Some(store) = self.better_than(&member, suitable) {
                 self.replace(member.store, store);
@@ -74,6 +76,7 @@ impl<'a> Draft<'a> {
         {
             return;
         }
+        let balance = &self.cluster.balance;
         for member in self.leavers() {
             let mut ideal = self.ideal().iter().copied();
             // The rest of the choice may have no room, so no single move may crowd a rack.
@@ -82,7 +85,7 @@ impl<'a> Draft<'a> {
                 self.may_rebalance(&member, store) && self.deviation(store.id, member.store) <= own
             });
             if let Some(store) = target.filter(|_| !self.is_ideal(member.store)) {
-                self.replace(member.store, store);
+                self.replace_within(member.store, store, balance.limit_percent(store));
             }
         }
         if self.is_changed() || self.container.stored_bytes == 0 {
@@ -93,7 +96,7 @@ impl<'a> Draft<'a> {
         for member in shed {
             let suitable = |store: &Store| self.may_rebalance(&member, store);
             if let Some(store) = self.newcomer(Some(member.store), suitable) {
-                self.replace(member.store, store);
+                self.replace_within(member.store, store, balance.limit_percent(store));
                 return;
             }
         }
@@ -106,6 +109,7 @@ impl<'a> Draft<'a> {
                 .cluster
                 .balance
                 .accepts(to, self.container.stored_bytes)
+            && self.may_fit(to, self.cluster.balance.limit_percent(to))
             && self
                 .store(member)
                 .is_some_and(|own| misfit(to) <= misfit(own))

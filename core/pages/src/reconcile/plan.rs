@@ -7,22 +7,23 @@
 //! that is only down keeps its place, unless a drain or a policy change waits for it, or a resting member
 //! can restore the write quorum; no step makes the container need a node that is in maintenance.
 
-use std::collections::BTreeSet;
-
+use hedgerow_env::StoreId;
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{NodeId, StoreId};
 use hedgerow_protocol::{ActivityKind, Liveness, PlacementMember};
 
 use super::draft::Draft;
-use super::optimise::LAG_BYTES;
-use super::{Balance, Container, Member};
-use crate::placement::{Fitness, MEMBERS_MAX, Rules, Store, Stores, dependable_nodes};
+use super::room::{Target, WHOLE_POOL_PERCENT};
+use super::{Balance, Container, Member, Rooms};
+use crate::placement::{Fitness, MEMBERS_MAX, Rules, Store, Stores};
 
 /// What all containers of one walk are judged by.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Cluster {
     pub(crate) stores: Stores,
     pub(crate) balance: Balance,
+    pub(crate) rooms: Rooms,
+    /// How far a rebuild, a drain or a change of policy may fill a pool.
+    pub(crate) fill_limit_percent: u8,
     /// Whether the rules are known to be the newest. Otherwise only failed and draining members
     /// are replaced: older rules could undo what the former leader did by newer ones.
     pub(crate) has_current_rules: bool,
@@ -41,8 +42,7 @@ pub(crate) struct Step {
     pub(crate) copies: u8,
     pub(crate) write_quorum: u8,
     pub(crate) lost: Vec<StoreId>,
-    /// New members, each with the bytes that it has to copy.
-    pub(crate) targets: Vec<(StoreId, u64)>,
+    pub(crate) targets: Vec<Target>,
     /// If a member leaves: the others that the view shows as up. Its copy is deleted for theirs.
     pub(super) relied_on: Vec<StoreId>,
     pub(super) kind: ActivityKind,
@@ -60,6 +60,8 @@ pub(super) struct Plan {
     /// Members that no other store can relieve.
     pub(super) irreplaceable: Vec<StoreId>,
     pub(super) misplaced_bytes: u64,
+    /// Bytes of the copies that only lack room.
+    pub(super) waiting_bytes: u64,
 }
 
 pub(super) fn plan(cluster: &Cluster, rules: &Rules, container: &Container) -> Plan {
@@ -106,6 +108,7 @@ pub(super) fn plan(cluster: &Cluster, rules: &Rules, container: &Container) -> P
         irreplaceable: draft.irreplaceable(blocked.is_some()),
         blocked,
         misplaced_bytes: draft.misplaced_bytes() + crowded_bytes,
+        waiting_bytes: draft.copies_without_room() * container.stored_bytes,
     }
 }
 
@@ -128,7 +131,7 @@ fn is_filled(stores: &Stores, container: &Container, resting: &Member) -> bool {
 
 /// Why a member cannot stay; the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fault {
+pub(super) enum Fault {
     Failed,
     /// Its pool has refused writes for a while, and it lacks blobs.
     Full,
@@ -136,13 +139,13 @@ enum Fault {
     OutsideDataCentres,
 }
 
-fn has_room(store: &Store) -> bool {
+pub(super) fn has_room(store: &Store) -> bool {
     store.fitness() <= Fitness::Avoided
 }
 
 /// The changes.
 impl<'a> Draft<'a> {
-    fn may_move(&self) -> bool {
+    pub(super) fn may_move(&self) -> bool {
         self.cluster.has_current_rules
     }
 
@@ -157,14 +160,14 @@ impl<'a> Draft<'a> {
             && (is_unwanted || container.writable().any(is_unfit))
     }
 
-    fn wanted(&self) -> usize {
+    pub(super) fn wanted(&self) -> usize {
         match self.may_move() && !active(Mutant::PolicyChangeIgnored) {
             true => usize::from(self.rules.policy.replication_factor),
             false => self.container.writable().count(),
         }
     }
 
-    fn fault(&self, member: &Member) -> Option<Fault> {
+    pub(super) fn fault(&self, member: &Member) -> Option<Fault> {
         if self.cluster.stores.liveness(member.store) == Liveness::Failed {
             return (!active(Mutant::RebuildSkipsFailed)).then_some(Fault::Failed);
         }
@@ -184,7 +187,7 @@ impl<'a> Draft<'a> {
 
     /// Whether a new member could copy anything. Else it would only fill its feed with blobs that
     /// nobody can send.
-    fn has_source(&self) -> bool {
+    pub(super) fn has_source(&self) -> bool {
         let blobs = self.container.live_blobs;
         let sources = self
             .members
@@ -194,7 +197,7 @@ impl<'a> Draft<'a> {
     }
 
     /// A store for the place of `leaving`: a resting member first, as it has less to copy.
-    fn successor(
+    pub(super) fn successor(
         &self,
         leaving: Option<StoreId>,
         suitable: impl Fn(&Store) -> bool,
@@ -206,6 +209,38 @@ impl<'a> Draft<'a> {
         };
         self.returnee(leaving, suitable)
             .or_else(|| self.newcomer(leaving, suitable))
+    }
+
+    /// How far the successor of `leaving` may fill its pool.
+    pub(super) fn limit_percent(&self, leaving: Option<&Member>) -> u8 {
+        let frees_full_pool = leaving.is_some_and(|it| self.fault(it) == Some(Fault::Full));
+        match frees_full_pool || self.container.is_log() || self.needs_member() {
+            true => WHOLE_POOL_PERCENT,
+            false => self.cluster.fill_limit_percent,
+        }
+    }
+
+    /// Whether the members that are left cannot take a write, or would not survive one more loss.
+    /// New members count, so only as many pass the fill limit as are needed.
+    fn needs_member(&self) -> bool {
+        let (container, members) = (self.container, self.members.iter());
+        let left = members.filter(|it| it.is_writable() && self.is_up(it) && !self.has_moved(it));
+        let needed = match container.is_coded() {
+            true => container.id.read_quorum() + 1,
+            false => container.write_quorum,
+        };
+        left.count() < needed.into() && !active(Mutant::LastCopyWaitsForRoom)
+    }
+
+    /// Whether `store` can take the place of `leaving`, as far as its room goes.
+    pub(super) fn has_room_for(&self, leaving: Option<&Member>) -> impl Fn(&Store) -> bool + Copy {
+        let limit_percent = self.limit_percent(leaving);
+        move |store| has_room(store) && self.may_fit(store, limit_percent)
+    }
+
+    /// Puts `store` in the place of `leaving`, within that member's limit.
+    fn relieve(&mut self, leaving: &Member, store: &Store) {
+        self.replace_within(leaving.store, store, self.limit_percent(Some(leaving)));
     }
 
     /// Rests the members that are worth least, down to the replication factor.
@@ -235,32 +270,40 @@ impl<'a> Draft<'a> {
             let writable = self.writable();
             let up = writable.iter().filter(|member| self.is_up(member)).count();
             let keeps_quorum = up + 1 > writable.len().div_ceil(2);
-            match self.successor(None, has_room) {
-                Some(store) if keeps_quorum => self.add(store),
-                _ => return,
-            }
+            let successor = self.successor(None, self.has_room_for(None));
+            let Some(store) = successor.filter(|_| keeps_quorum) else {
+                return;
+            };
+            self.limits.insert(store.id, self.limit_percent(None));
+            self.add(store);
         }
     }
 
     /// Replaces the members that cannot stay, as far as there are stores for them.
     fn repair(&mut self) {
         let writable = self.writable().into_iter();
-        let faulty = writable.filter_map(|member| Some((self.fault(&member)?, member.store)));
-        for (fault, leaving) in faulty.collect::<BTreeSet<_>>() {
+        let faulty = writable.filter_map(|member| Some((self.fault(&member)?, member)));
+        let mut faulty = Vec::from_iter(faulty);
+        faulty.sort_by_key(|(fault, member)| (*fault, member.store));
+        for (fault, member) in faulty {
+            let (leaving, has_room) = (Some(member.store), self.has_room_for(Some(&member)));
             // With no other store, a copy on a draining node is better than one that is lost. So is a
             // fragment in a failure domain that has its share.
             let last_resort = || {
-                let leaving = Some((fault == Fault::Failed).then_some(leaving)?);
+                let leaving = leaving.filter(|_| fault == Fault::Failed).map(Some)?;
                 self.returnee(leaving, |_| true)
                     .or_else(|| self.newcomer(leaving, has_room))
             };
-            if let Some(store) = self.successor(Some(leaving), has_room).or_else(last_resort) {
-                self.replace(leaving, store);
+            if let Some(store) = self.successor(leaving, has_room).or_else(last_resort) {
+                self.relieve(&member, store);
             }
         }
         for member in self.writable() {
-            let is_wanted =
-                |store: &Store| store.fitness() == Fitness::Good && self.rules.has_residence(store);
+            let is_wanted = |store: &Store| {
+                store.fitness() == Fitness::Good
+                    && self.rules.has_residence(store)
+                    && self.may_fit(store, self.cluster.fill_limit_percent)
+            };
             if self.has_wrong_residence(&member)
                 && let Some(store) = self.successor(Some(member.store), is_wanted)
             {
@@ -275,14 +318,14 @@ impl<'a> Draft<'a> {
             }
             let up = self.writable().iter().filter(|it| self.is_up(it)).count();
             let substitute = match awaited.contains(&member.position) {
-                true => self.successor(Some(member.store), has_room),
+                true => self.successor(Some(member.store), self.has_room_for(Some(&member))),
                 false if up < self.write_quorum().into() => {
                     self.returnee(Some(member.store), has_room)
                 }
                 false => None,
             };
             if let Some(store) = substitute {
-                self.replace(member.store, store);
+                self.relieve(&member, store);
             }
         }
     }
@@ -295,7 +338,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Whether a member rests because of the policy's data centres or residence.
-    fn rests_by_policy(&self, member: &Member) -> bool {
+    pub(super) fn rests_by_policy(&self, member: &Member) -> bool {
         let has_better = || {
             self.writable()
                 .iter()
@@ -308,7 +351,7 @@ impl<'a> Draft<'a> {
     }
 
     /// The positions at which a drain or a policy change waits for a resting member to leave.
-    fn awaited_positions(&self) -> Vec<u8> {
+    pub(super) fn awaited_positions(&self) -> Vec<u8> {
         let leaving = self.resting().into_iter().filter(|member| {
             self.fault(member) == Some(Fault::Draining) || self.rests_by_policy(member)
         });
@@ -316,7 +359,7 @@ impl<'a> Draft<'a> {
     }
 
     /// The store in maintenance that the data would need if the resting members left.
-    fn awaited_maintenance(&self) -> Option<&'a Store> {
+    pub(super) fn awaited_maintenance(&self) -> Option<&'a Store> {
         let stands_in = |it: &Member| self.store(it).is_some_and(Store::is_dependable);
         self.needed_in_maintenance()
             .filter(|_| self.resting().iter().any(stands_in))
@@ -391,6 +434,13 @@ impl<'a> Draft<'a> {
             .members
             .iter()
             .filter(|member| self.is_new(member.store));
+        let target = |member: &Member| {
+            let limit = self.limits.get(&member.store).copied();
+            self.target(
+                member.store,
+                limit.unwrap_or(self.cluster.fill_limit_percent),
+            )
+        };
         let stays = |old: &Member| self.members.iter().any(|one| one.store == old.store);
         let removes = !self.container.members.iter().all(stays);
         let relied_on = self.members.iter().filter(|it| removes && self.is_up(it));
@@ -401,190 +451,9 @@ impl<'a> Draft<'a> {
             copies: self.copies(),
             write_quorum: self.write_quorum(),
             lost,
-            targets: new
-                .map(|member| (member.store, member.missing_bytes))
-                .collect(),
+            targets: new.map(target).collect(),
             kind: work.map_or(ActivityKind::Policy, |(kind, _)| kind),
             live_copies: self.container.live_copies(&self.cluster.stores),
         }
-    }
-}
-
-/// The verdict on the draft, for the report.
-impl Draft<'_> {
-    fn work(&self) -> Option<(ActivityKind, u64)> {
-        let (stores, mut copying) = (&self.cluster.stores, self.writable());
-        copying.retain(|member| self.is_up(member));
-        let unavailable = self.container.unavailable_bytes(stores);
-        let left = |member: &Member| member.missing_bytes.saturating_sub(unavailable);
-        let left_bytes = copying.iter().map(left).sum();
-        let lags = copying.iter().any(|member| left(member) >= LAG_BYTES);
-        copying.retain(|one| one.is_filling() && (left(one) > 0 || self.is_new(one.store)));
-        if copying.is_empty() {
-            return lags.then_some((ActivityKind::Rebuild, left_bytes));
-        }
-        let kinds = self
-            .resting()
-            .into_iter()
-            .map(|member| self.cause(&member, &copying));
-        // Without a resting member, the replication factor was raised.
-        Some((kinds.min().unwrap_or(ActivityKind::Policy), left_bytes))
-    }
-
-    /// Why `resting` was replaced by one of `filling`.
-    fn cause(&self, resting: &Member, filling: &[Member]) -> ActivityKind {
-        let store = self.store(resting).filter(|store| store.is_up());
-        match (self.fault(resting), store) {
-            (Some(Fault::Draining), _) => ActivityKind::Drain,
-            _ if self.rests_by_policy(resting) => ActivityKind::Policy,
-            (None, Some(store)) if filling.iter().any(|one| self.suits_less(store, one)) => {
-                ActivityKind::Policy
-            }
-            (None, Some(store)) if filling.iter().any(|one| self.balances_less(store, one)) => {
-                ActivityKind::Rebalance
-            }
-            _ => ActivityKind::Rebuild,
-        }
-    }
-
-    fn blocked(&self) -> Option<String> {
-        let writable = self.writable();
-        let name = |member: &Member| match self.store(member) {
-            Some(store) => store.culprit(),
-            None => member.store.to_string(),
-        };
-        if !self.has_source() || self.container.unavailable_bytes(&self.cluster.stores) > 0 {
-            let holders = self.members.iter().filter(|member| {
-                !self.is_up(member) && self.container.has_last_copy(member, |one| self.is_up(one))
-            });
-            let names: Vec<String> = holders.map(name).collect();
-            let lack = match self.container.is_log() {
-                true => "the whole disk waits for its write log",
-                false if self.container.is_coded() => "some data has too few live fragments",
-                false => "some data has no live copy",
-            };
-            return Some(format!("{lack}; it is on {}", names.join(", ")));
-        }
-        if writable.len() < self.wanted() || writable.iter().any(|one| self.fault(one).is_some()) {
-            return Some(self.shortage());
-        }
-        if let Some(store) = self.awaited_maintenance() {
-            let name = &store.node_name;
-            return Some(format!(
-                "a copy can leave only when the maintenance of {name} has ended"
-            ));
-        }
-        let awaited = self.awaited_positions();
-        if let Some(down) = writable
-            .iter()
-            .find(|it| !self.is_up(it) && awaited.contains(&it.position))
-        {
-            return Some(format!(
-                "a copy can leave only when {} is up again or replaced",
-                name(down)
-            ));
-        }
-        let stores = writable.iter().filter_map(|member| self.store(member));
-        self.rules.overfull_domain(&Vec::from_iter(stores))
-    }
-
-    fn shortage(&self) -> String {
-        let nodes = |fitness: Fitness| {
-            let stores = self.pool.iter().map(|candidate| candidate.store);
-            let nodes = stores
-                .filter(|store| store.fitness() <= fitness)
-                .map(|store| store.node);
-            nodes.collect::<BTreeSet<NodeId>>().len()
-        };
-        let (wanted, scope, up) = (self.wanted(), self.rules.scope(), nodes(Fitness::Full));
-        let need = match wanted {
-            _ if self.container.is_coded() => {
-                format!("{wanted} fragments need {wanted} nodes{scope}")
-            }
-            1 => format!("1 copy needs 1 node{scope}"),
-            _ => format!("{wanted} copies need {wanted} nodes{scope}"),
-        };
-        let are = |count: usize| format!("{count} {}", if count == 1 { "is" } else { "are" });
-        if up < wanted && nodes(Fitness::Draining) > up {
-            format!("{need}; {} up and not draining", are(up))
-        } else if up < wanted {
-            format!("{need}; {} up", are(up))
-        } else if nodes(Fitness::Avoided) < wanted {
-            format!("{need}; {} up and not full", are(nodes(Fitness::Avoided)))
-        } else if dependable_nodes(&self.pool) < wanted {
-            let count = are(dependable_nodes(&self.pool));
-            format!("{need}; {count} up and not in maintenance")
-        } else if let Some(limit) = self.rules.domain_limit {
-            format!("{need}, at most {limit} in a failure domain; no such node is free yet")
-        } else if self.container.may_share_node {
-            format!("{need}; the placement has no room for another member yet")
-        } else {
-            format!(
-                "{need}; a second pool of one node is used only after `hedgerow cluster upgrade`"
-            )
-        }
-    }
-
-    /// A member of a healthy container for which the cluster has a better store that is unfit now.
-    fn crowded(&self) -> Option<(Member, String)> {
-        if !self.may_move() || !self.is_healthy() {
-            return None;
-        }
-        self.members
-            .iter()
-            .filter(|member| self.fault(member).is_none())
-            .find_map(|member| {
-                let better = self.better_than(member, |store| !store.is_draining)?;
-                let (culprit, node) = (better.culprit(), better.node_name.clone());
-                let (to, state) = match better.fitness() {
-                    Fitness::Failed => (culprit, "has failed"),
-                    Fitness::Down => (node, "is down"),
-                    Fitness::Good if better.may_stop() => (node, "is in maintenance"),
-                    _ if better.is_suspect => (culprit, "is suspect"),
-                    _ => (culprit, "is nearly full"),
-                };
-                let from = &self.store(member)?.node_name;
-                let why = format!(
-                    "the copy on {from} would suit the policy better on {to}, which {state}"
-                );
-                Some((*member, why))
-            })
-    }
-
-    fn irreplaceable(&self, is_blocked: bool) -> Vec<StoreId> {
-        let has_spare = |member: &Member| {
-            let leaving = Some(member.store);
-            self.pool
-                .iter()
-                .map(|candidate| candidate.store)
-                .any(|store| {
-                    has_room(store)
-                        && store.node != member.node
-                        && self.has_place_for(store, leaving)
-                        && self.is_within_limit(store, leaving)
-                })
-        };
-        let members = self
-            .members
-            .iter()
-            .filter(|member| match member.is_writable() {
-                true => !has_spare(member) || self.fault(member).is_some(),
-                false => is_blocked,
-            });
-        members.map(|member| member.store).collect()
-    }
-
-    fn misplaced_bytes(&self) -> u64 {
-        let misplaced = self
-            .members
-            .iter()
-            .filter(|member| match self.fault(member) {
-                Some(Fault::Failed) => false,
-                Some(Fault::Draining | Fault::OutsideDataCentres) => true,
-                Some(Fault::Full) | None => !member.is_writable() && self.is_up(member),
-            });
-        misplaced
-            .map(|member| self.container.held_bytes(member))
-            .sum()
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hedgerow_env::{ContainerId, Knob, StoreId};
 use hedgerow_protocol::{ActivityKind, ShardCommand};
 
-use super::Step;
+use super::{Move, Step};
 
 /// Steps of one walk that copy nothing new; the next walk finds the rest.
 const FREE_STEPS_MAX: usize = 1024;
@@ -40,19 +40,13 @@ impl Load {
 /// The kind, the live copies, and the position in the walk: the least goes first.
 type Urgency = (ActivityKind, usize, u64);
 
-#[derive(Debug)]
-struct Waiting {
-    targets: Vec<(StoreId, u64)>,
-    command: ShardCommand,
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     free: Vec<ShardCommand>,
     /// The containers that a member is to leave, each with [`Step::relied_on`].
     pub(crate) removals: BTreeMap<ContainerId, Vec<StoreId>>,
     /// The most urgent steps of each store, by their first target.
-    waiting: BTreeMap<StoreId, BTreeMap<Urgency, Waiting>>,
+    waiting: BTreeMap<StoreId, BTreeMap<Urgency, Move>>,
     loads: BTreeMap<StoreId, Load>,
     pushed: u64,
     /// Whether work other than rebalancing is under way or waiting.
@@ -74,7 +68,7 @@ impl Queue {
         {
             self.removals.insert(*container, step.relied_on.clone());
         }
-        let Some((first, _)) = step.targets.first() else {
+        let Some(first) = step.targets.first() else {
             if self.free.len() < Knob::FreeSteps.of(FREE_STEPS_MAX) {
                 self.free.push(command);
             }
@@ -83,20 +77,20 @@ impl Queue {
         self.pushed += 1;
         self.has_urgent_work |= step.kind != ActivityKind::Rebalance;
         let targets = step.targets.clone();
-        let waiting = self.waiting.entry(*first).or_default();
+        let waiting = self.waiting.entry(first.store).or_default();
         waiting.insert(
             (step.kind, step.live_copies, self.pushed),
-            Waiting { targets, command },
+            Move { targets, command },
         );
         if waiting.len() > FILLS_MAX {
             waiting.pop_last();
         }
     }
 
-    /// The commands to propose now, the most urgent first.
-    pub(crate) fn admit(mut self) -> Vec<ShardCommand> {
+    /// The moves to begin now if they fit, the most urgent first; then the steps that copy nothing.
+    pub(crate) fn admit(mut self) -> Vec<Move> {
         let waiting = std::mem::take(&mut self.waiting).into_values().flatten();
-        let mut commands = Vec::new();
+        let mut moves = Vec::new();
         // The targets of a step that has to wait are kept for it.
         let mut reserved = BTreeSet::new();
         for ((kind, ..), step) in waiting.collect::<BTreeMap<_, _>>() {
@@ -107,16 +101,19 @@ impl Queue {
                 let load = self.loads.get(store).copied().unwrap_or_default();
                 load.has_room_for(kind) && !reserved.contains(store)
             };
-            if !step.targets.iter().all(|(store, _)| has_room(store)) {
-                reserved.extend(step.targets.iter().map(|(store, _)| *store));
+            if !step.targets.iter().all(|it| has_room(&it.store)) {
+                reserved.extend(step.targets.iter().map(|it| it.store));
                 continue;
             }
-            for (store, bytes) in step.targets {
-                self.note_fill(kind, store, bytes);
+            for target in &step.targets {
+                self.note_fill(kind, target.store, target.bytes);
             }
-            commands.push(step.command);
+            moves.push(step);
         }
-        commands.append(&mut self.free);
-        commands
+        moves.extend(self.free.into_iter().map(|command| Move {
+            targets: Vec::new(),
+            command,
+        }));
+        moves
     }
 }

@@ -14,11 +14,11 @@ use hedgerow_protocol::{ActivityKind, Residence, ShardCommand, TierSettings, Tie
 
 use super::draft::Draft;
 use super::heat::{Heat, Temperature};
+use super::room::WHOLE_POOL_PERCENT;
 use super::{Cluster, Container, Member, Step};
 use crate::placement::{Fitness, Rules, Store, Stores};
 
-/// Containers that one shard moves at a time. Shards do not know of each other's moves, so this
-/// also bounds how far they overshoot the flash limit.
+/// Containers that one shard moves at a time.
 const MOVES_MAX: usize = 4;
 /// The most urgent moves of a walk that are kept, since some may find no room in the end.
 const CANDIDATES_MAX: usize = 4 * MOVES_MAX;
@@ -209,10 +209,21 @@ impl Tiering {
         for member in &leaving {
             draft.rest(member.store);
         }
+        let limit_percent = match reason {
+            Reason::Hot(_) if active(Mutant::FlashLimitIgnored) => WHOLE_POOL_PERCENT,
+            Reason::Hot(_) => self.settings.flash_limit_percent,
+            Reason::Cold => cluster.fill_limit_percent,
+            // It frees a pool that is about to refuse writes.
+            Reason::Pressure { .. } => WHOLE_POOL_PERCENT,
+        };
         for _ in &leaving {
-            let accepts = |store: &Store| self.accepts(store, reason, container.stored_bytes);
+            let accepts = |store: &Store| {
+                self.accepts(store, reason, container.stored_bytes)
+                    && draft.may_fit(store, limit_percent)
+            };
             let store = draft.newcomer(None, accepts)?;
             draft.add(store);
+            draft.limits.insert(store.id, limit_percent);
         }
         let before = rules.spread(&cluster.stores, ids(container.writable()));
         let after = rules.spread(&cluster.stores, ids(draft.writable().iter()));
@@ -252,16 +263,16 @@ impl Tiering {
                 }
                 Reason::Hot(_) | Reason::Cold => true,
             };
-            let fits = one.step.targets.iter().all(|(store, bytes)| {
-                let store = stores.get(*store);
-                store.is_some_and(|store| self.accepts(store, reason, *bytes))
+            let fits = one.step.targets.iter().all(|target| {
+                let store = stores.get(target.store);
+                store.is_some_and(|store| self.accepts(store, reason, target.bytes))
             });
             if !is_due || !fits || self.moves >= MOVES_MAX {
                 continue;
             }
             self.moves += 1;
-            for (store, bytes) in &one.step.targets {
-                *self.incoming.entry(*store).or_default() += bytes;
+            for target in &one.step.targets {
+                *self.incoming.entry(target.store).or_default() += target.bytes;
             }
             for (store, bytes) in one.sources {
                 *self.outgoing.entry(store).or_default() += bytes;

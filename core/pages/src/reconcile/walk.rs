@@ -6,17 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{StoreId, VirtualDiskId};
+use hedgerow_env::{FamilyId, StoreId, VirtualDiskId};
 use hedgerow_protocol::{
     ActivityKind, DiskReplication, Liveness, MemberState, SharedCopies, Shortfall, StoreHolding,
 };
 
 use super::coding::CodingSums;
+use super::optimise::LAG_BYTES;
 use super::plan::{self, Plan};
 use super::progress::Left;
 use super::queue::Queue;
 use super::tiering::{Reason, Tiering};
-use super::{Cluster, Container, Fill, Member, Step};
+use super::{Bytes, Cluster, Container, Fill, Member, Step};
 use crate::placement::{Fitness, MEMBERS_MAX, Policies, Rules, Store};
 
 #[derive(Debug, Default)]
@@ -25,11 +26,17 @@ pub(crate) struct Walk {
     pub(crate) policies: Arc<Policies>,
     /// Whether the sums will be reported: only then are blobs read to make them exact.
     is_exact: bool,
+    /// Set if it looks at these disks alone, for a report. Its steps are then not to be proposed.
+    pub(crate) only: Option<BTreeSet<(FamilyId, VirtualDiskId)>>,
     pub(crate) queue: Queue,
     /// The fills under way, each with the blobs that it lacks.
     pub(crate) fills: BTreeMap<Fill, u64>,
     /// Those that earlier walks have found to be stuck.
     pub(crate) stuck_fills: BTreeSet<Fill>,
+    /// What members that are up have yet to copy, beyond the usual lag.
+    pub(crate) incoming: Bytes,
+    /// Whether some copy cannot be made for lack of room.
+    pub(crate) waits_for_room: bool,
     pub(crate) tiering: Tiering,
     pub(crate) disks: BTreeMap<VirtualDiskId, DiskReplication>,
     /// Goes into `disks` at the end.
@@ -66,6 +73,10 @@ impl Walk {
         self.cluster.has_current_rules
     }
 
+    pub(crate) fn is_up(&self, store: StoreId) -> bool {
+        self.cluster.stores.is_up(store)
+    }
+
     /// Whether the blobs of `container` have to be read before it is visited.
     pub(crate) fn needs_census(&self, container: &Container) -> bool {
         let stores = &self.cluster.stores;
@@ -82,6 +93,7 @@ impl Walk {
         let plan = self.plan(container);
         self.count_disk(container, plan.as_ref());
         self.count_stores(container, plan.as_ref());
+        self.count_incoming(container);
         let is_tiered = self.tiered_rules(container).is_some();
         self.tiering
             .count(&self.cluster.stores, is_tiered, container);
@@ -89,6 +101,7 @@ impl Walk {
             self.unknown_disks.insert(container.id.disk.home());
             return None;
         };
+        self.waits_for_room |= plan.waiting_bytes > 0;
         self.is_unsettled |=
             plan.step.is_some() || plan.work.is_some() || container.resting().next().is_some();
         if let Some((kind, bytes)) = plan.work {
@@ -126,6 +139,7 @@ impl Walk {
             // A copy that has to stay on the other tier is not against the policy.
             let on_any = plan::plan(&self.cluster, rules, container);
             (plan.blocked, plan.misplaced_bytes) = (on_any.blocked, on_any.misplaced_bytes);
+            plan.waiting_bytes = on_any.waiting_bytes;
         }
         Some(plan)
     }
@@ -257,6 +271,16 @@ impl Walk {
             })
     }
 
+    fn count_incoming(&mut self, container: &Container) {
+        let stores = &self.cluster.stores;
+        for member in container.writable().filter(|it| stores.is_up(it.store)) {
+            let least = if member.is_filling() { 1 } else { LAG_BYTES };
+            if member.missing_bytes >= least && !active(Mutant::FillsNotClaimed) {
+                *self.incoming.entry(member.store).or_default() += member.missing_bytes;
+            }
+        }
+    }
+
     /// A fill that cannot advance is not counted: it would keep other containers waiting for ever.
     fn count_fills(&mut self, container: &Container, kind: ActivityKind) {
         let live = || {
@@ -321,6 +345,7 @@ impl Walk {
         disk.unavailable_bytes += shortfall.unavailable_bytes;
         disk.stalled_containers += u64::from(is_stalled);
         disk.misplaced_bytes += shortfall.misplaced_bytes;
+        disk.add_waiting_for_room(plan.map_or(0, |plan| plan.waiting_bytes));
         if let Some(reason) = blocked {
             disk.blocked_containers += 1;
             disk.blocked_reason.get_or_insert_with(|| reason.clone());

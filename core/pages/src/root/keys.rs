@@ -48,6 +48,7 @@
 //! | 50 dedicated | tenant | tenant, if it has dedicated proxies |
 //! | 51 newest tenant | | the id handed out last |
 //! | 52 list summary | | log index of the newest change to the disk list, its disks, its bytes |
+//! | 53, 54 | | see `list_changes.rs` |
 //!
 //! Those from 60 on are in `snapshots/keys.rs`, from 80 on in `buckets/row.rs`, from 100 on in
 //! `key_rings.rs`, and from 180 on in `trash/rows.rs`.

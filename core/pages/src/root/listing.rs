@@ -2,20 +2,26 @@
 //!
 //! Every proxy polls that list. The revision lets it skip a list that has not changed, and the size
 //! keeps the list within one message. [`Tracked`] derives all three from the writes of a command, so
-//! no command can forget them.
+//! no command can forget them; likewise the names that go into `list_changes`.
 //!
-//! Invariant: the summary exists from feature level 4 on, once [`SUMMARY_FROM_DISKS`] disks have
-//! been created, and is exact from then on.
+//! Invariant: the summary exists from feature level 25 on, or from level 4 on once
+//! [`SUMMARY_FROM_DISKS`] disks have been created, and is exact from then on.
+
+use std::collections::BTreeSet;
 
 use hedgerow_env::VirtualDiskId;
-use hedgerow_protocol::{LEVEL_MANAGEMENT, RefusalKind};
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_protocol::{
+    DiskState, LEVEL_MANAGEMENT, LEVEL_SAFE_DEFAULTS, RefusalKind, TenantRecord,
+};
 
 use super::keys::{self, Counter};
+use super::list_changes;
 use super::tables::{self, Stop, refusal};
 use crate::fields::{Put, Take};
 use crate::state::{Pair, StateError, Update, View};
 
-/// A shorter list is cheap to send, and its commands are spared the write of the summary.
+/// Below feature level 25, a shorter list has no summary.
 pub(super) const SUMMARY_FROM_DISKS: u64 = 64;
 /// Most disks of a cluster. Their owners' names add at most 1.5 MiB to the list.
 pub const DISKS_MAX: u64 = 16_384;
@@ -26,10 +32,11 @@ pub(super) const LIST_BYTES_MAX: u64 = 4 << 20;
 /// The tables whose values are sent with the list.
 const LISTED: [u8; 4] = [keys::DISK, keys::OPTIONS, keys::CLIENTS, keys::DISK_ACCESS];
 /// The other tables that the list depends on.
-const CONSULTED: [u8; 7] = [
+const CONSULTED: [u8; 8] = [
     keys::NAME,
     keys::NODE,
     keys::TENANT,
+    keys::DEDICATED,
     keys::FEATURE,
     super::paths::RESERVATION_STATUS,
     super::paths::PORTALS_REVISION,
@@ -106,6 +113,10 @@ pub(super) fn check_room(view: &dyn View, new_disks: u64) -> Result<(), Stop> {
 pub(super) struct Tracked<'a> {
     state: &'a mut dyn Update,
     is_changed: bool,
+    /// The disks whose entries it changes, by name or by id; or all of them.
+    names: BTreeSet<String>,
+    ids: BTreeSet<VirtualDiskId>,
+    changes_all: bool,
     disks: i64,
     bytes: i64,
 }
@@ -115,15 +126,25 @@ impl<'a> Tracked<'a> {
         Self {
             state,
             is_changed: false,
+            names: BTreeSet::new(),
+            ids: BTreeSet::new(),
+            changes_all: false,
             disks: 0,
             bytes: 0,
         }
     }
 
     /// Brings the summary up to date with the command of the log entry at `index`.
-    pub(super) fn finish(self, index: u64) -> Result<(), StateError> {
-        if !self.is_changed || tables::feature_level(self.state)? < LEVEL_MANAGEMENT {
+    pub(super) fn finish(mut self, index: u64) -> Result<(), StateError> {
+        if !self.is_changed {
             return Ok(());
+        }
+        let level = tables::feature_level(self.state)?;
+        if level < LEVEL_MANAGEMENT {
+            return Ok(());
+        }
+        if level >= LEVEL_SAFE_DEFAULTS {
+            self.record_changes(index)?;
         }
         let created = tables::read_number(self.state, &keys::counter(Counter::Disk))?;
         let (disks, bytes) = match summary(self.state)? {
@@ -131,11 +152,56 @@ impl<'a> Tracked<'a> {
                 before.disks.saturating_add_signed(self.disks),
                 before.bytes.saturating_add_signed(self.bytes),
             ),
-            None if created.unwrap_or(0) < SUMMARY_FROM_DISKS => return Ok(()),
+            None if level < LEVEL_SAFE_DEFAULTS && created.unwrap_or(0) < SUMMARY_FROM_DISKS => {
+                return Ok(());
+            }
             None => counted(self.state).map(|now| (now.disks, now.bytes))?,
         };
         let value = Put::value().u64(index).u64(disks).u64(bytes).done();
         self.state.put(&keys::kind(keys::LIST_SUMMARY), &value)
+    }
+
+    fn record_changes(&mut self, index: u64) -> Result<(), StateError> {
+        if self.changes_all {
+            list_changes::forget(self.state)?;
+        }
+        for id in &self.ids {
+            let listed = tables::disk(self.state, *id)?.filter(|it| it.state == DiskState::Ready);
+            self.names.extend(listed.map(|record| record.name));
+        }
+        list_changes::record(self.state, index, &self.names)
+    }
+
+    /// Notes whose entries the row of `key` is part of.
+    fn note_concerned(
+        &mut self,
+        key: &[u8],
+        edit: Option<(&[u8], &[u8])>,
+    ) -> Result<(), StateError> {
+        match key[0] {
+            keys::DISK_ACCESS if active(Mutant::RuleChangeNotListed) => {}
+            keys::NAME | keys::CLIENTS => {
+                let name = key[1..].split(|byte| *byte == 0).next().unwrap_or_default();
+                self.names
+                    .insert(String::from_utf8_lossy(name).into_owned());
+            }
+            // A new or deleted tenant has no disks.
+            keys::TENANT => {
+                let listed =
+                    |row| tables::read_value(row).map(|it: TenantRecord| (it.name, it.proxies));
+                if let Some((before, after)) = edit {
+                    self.changes_all |= listed(before)? != listed(after)?;
+                }
+            }
+            keys::NODE | keys::DEDICATED | keys::FEATURE | super::paths::PORTALS_REVISION => {
+                self.changes_all = true
+            }
+            _ => {
+                let id = Take::new(&key[1..], "key of a disk's row").u64()?;
+                self.ids.insert(VirtualDiskId(id));
+            }
+        }
+        Ok(())
     }
 
     fn note(&mut self, key: &[u8], after: Option<&[u8]>) -> Result<(), StateError> {
@@ -145,7 +211,10 @@ impl<'a> Tracked<'a> {
         }
         let before = self.state.get(key)?;
         let before = before.as_deref();
-        self.is_changed |= before != after;
+        if before != after {
+            self.is_changed = true;
+            self.note_concerned(key, before.zip(after))?;
+        }
         if kind == keys::NAME {
             self.disks += i64::from(after.is_some()) - i64::from(before.is_some());
         }

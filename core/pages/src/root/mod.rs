@@ -20,6 +20,7 @@ mod key_rings;
 mod keys;
 mod leases;
 mod lifecycle;
+mod list_changes;
 mod listing;
 mod machine;
 mod mirrors;

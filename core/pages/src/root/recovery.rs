@@ -143,6 +143,7 @@ pub(crate) fn refound(
         reconcile_disks(state, index, (founding.is_complete, traces), &mut done)?;
         // The shards are fenced before they serve.
         clear(state, keys::PENDING_FLOOR)?;
+        super::list_changes::forget(state)?;
         Ok(done)
     })
 }

@@ -75,13 +75,14 @@ impl Asked<'_> {
         let service = &self.service.0;
         let cluster = service.directory.view();
         if !service.policies.get().is_current(&cluster.state) {
-            let refresh = service.policies.refreshes.ask(());
+            let refresh = service.policies.refreshes.ask(Vec::new());
             service.env.timeout(ROOT_WAIT, refresh).await.ok();
         }
         let plan = CodingPlan {
             policies: service.policies.get(),
             stores: Stores::of(&cluster),
             time: service.env.cluster_time(),
+            fill_limit_percent: cluster.state.settings.settings.fill_limit_percent(),
             damaged: service.corrupt.rewrites(service.env.now()),
         };
         let may_plan =

@@ -22,12 +22,21 @@ pub(super) const ROOT_WAIT: Duration = Duration::from_millis(750);
 #[derive(Default)]
 pub(crate) struct PolicyCache {
     newest: Mutex<Arc<Policies>>,
-    pub(crate) refreshes: Demand<(), ()>,
+    /// Each names the disks that it has not found.
+    pub(crate) refreshes: Demand<Vec<VirtualDiskId>, ()>,
 }
 
 impl PolicyCache {
     pub(crate) fn get(&self) -> Arc<Policies> {
         Arc::clone(&self.newest.lock().expect("no panic under this lock"))
+    }
+
+    /// Adds disks that are newer than the listing, and that change no other disk's rules.
+    pub(crate) fn extend(&self, entries: &[hedgerow_protocol::DiskEntry]) {
+        let mut newest = self.newest.lock().expect("no panic under this lock");
+        entries
+            .iter()
+            .for_each(|it| Arc::make_mut(&mut newest).add_entry(it));
     }
 
     pub(crate) fn set(&self, policies: Policies) {
@@ -41,13 +50,12 @@ impl Asked<'_> {
     /// may have taken over from a node whose maintenance it has not heard of yet.
     pub(super) async fn rules(&self, disk: VirtualDiskId, requested: &Policy) -> Rules {
         let service = &self.service.0;
-        let cached = service.policies.get();
         let (term, informed) = (self.replica.leadership().term, &self.front.informed_term);
-        if informed.load(Ordering::Relaxed) != term
-            || !cached.knows(disk)
-            || !cached.is_current(&service.directory.view().state)
-        {
-            let refresh = service.policies.refreshes.ask(());
+        let is_known = |cached: Arc<Policies>| {
+            cached.knows(disk) && cached.is_current(&service.directory.view().state)
+        };
+        if informed.load(Ordering::Relaxed) != term || !is_known(service.policies.get()) {
+            let refresh = service.policies.refreshes.ask(vec![disk.home()]);
             // Whatever the outcome, the cache is the best that there is afterwards.
             service.env.timeout(ROOT_WAIT, refresh).await.ok();
             informed.store(term, Ordering::Relaxed);

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use hedgerow_env::{ContainerId, Instant};
+use hedgerow_env::{ContainerId, FamilyId, Instant, VirtualDiskId};
 use hedgerow_protocol::{ReplicationReport, ShardRefusal, ShardReply};
 
 use super::demand::Demand;
@@ -33,11 +33,18 @@ impl Indexes {
     }
 }
 
+/// A request for a report.
+pub(crate) struct Wanted {
+    pub(crate) view: Indexes,
+    /// The disks that it has to have; `None` for all.
+    pub(crate) disks: Option<Vec<(FamilyId, VirtualDiskId)>>,
+}
+
 /// What the service and the reconciler of one shard share.
 #[derive(Default)]
 pub(crate) struct ReportDesk {
     /// Answered with `None` by a shard that is still receiving a split.
-    pub(crate) requests: Demand<Indexes, Option<Arc<ReplicationReport>>>,
+    pub(crate) requests: Demand<Wanted, Option<Arc<ReplicationReport>>>,
     newest: Mutex<Option<(Instant, Arc<ReplicationReport>)>>,
     /// One for each placement that the service has chosen and not yet seen applied.
     deciding: Mutex<Vec<Weak<()>>>,
@@ -99,12 +106,16 @@ impl Asked<'_> {
 
     pub(super) async fn replication(
         &self,
-        topology: u64,
-        state: u64,
+        (topology, state): (u64, u64),
+        disks: Option<Vec<(FamilyId, VirtualDiskId)>>,
     ) -> Result<ShardReply, Failure> {
         let (env, desk) = (&self.service.0.env, &self.front.reports);
         let wanted = Indexes { topology, state };
-        let report = match env.timeout(WALK_WAIT, desk.requests.ask(wanted)).await {
+        let asked = desk.requests.ask(Wanted {
+            view: wanted,
+            disks,
+        });
+        let report = match env.timeout(WALK_WAIT, asked).await {
             Ok(Some(None)) => return Ok(ShardReply::Refused(ShardRefusal::NotServing)),
             Ok(answer) => answer.flatten(),
             Err(_) => desk.recent(env.now()),

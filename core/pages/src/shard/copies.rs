@@ -8,7 +8,6 @@ use hedgerow_protocol::ShardReply;
 use super::keys;
 use super::moving::Own;
 use super::rows::{ContainerRow, MemberRow};
-use super::tables::walk;
 use crate::fields::after_prefix;
 use crate::state::{StateError, View};
 
@@ -69,11 +68,8 @@ fn sum<K: Ord>(
     let own = Own::of(view)?;
     let mut held = BTreeMap::<K, (u64, u64)>::new();
     let (mut containers, mut rows, mut last, mut next) = (0, 0, None, None);
-    walk(view, &keys::containers_of(family), from, |(key, value)| {
+    super::tables::walk_containers(view, (family, disk), from, |(key, value)| {
         let container = keys::container_of_key(key)?;
-        if container.disk.home() != disk {
-            return Ok(true);
-        }
         // A container and its companions are on one page.
         if rows >= Knob::UsagePage.of(COPIES_PAGE_ROWS) && last != Some(container.index) {
             next = last;

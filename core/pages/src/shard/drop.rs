@@ -45,19 +45,14 @@ pub(super) fn drop_step(
     apply.write_back()?;
     let own = Own::of(apply.view())?;
     let mut containers = Vec::new();
-    tables::walk(
-        apply.view(),
-        &keys::containers_of(family),
-        None,
-        |(key, value)| {
-            let container = keys::container_of_key(key)?;
-            if container.disk.home() == disk && own.has(container) {
-                let row = ContainerRow::decode(value)?;
-                containers.extend((!row.sharing.is_orphan).then_some((container, row)));
-            }
-            Ok(containers.len() <= Knob::DropStep.of(DROP_STEP_ROWS))
-        },
-    )?;
+    tables::walk_containers(apply.view(), (family, disk), None, |(key, value)| {
+        let container = keys::container_of_key(key)?;
+        if own.has(container) {
+            let row = ContainerRow::decode(value)?;
+            containers.extend((!row.sharing.is_orphan).then_some((container, row)));
+        }
+        Ok(containers.len() <= Knob::DropStep.of(DROP_STEP_ROWS))
+    })?;
     let mut budget = Knob::DropStep.of(DROP_STEP_ROWS);
     for (container, row) in containers {
         staging::discard(apply, container)?;

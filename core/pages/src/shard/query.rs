@@ -425,7 +425,7 @@ pub fn containers(
     });
     let mut found: Vec<(ContainerId, Option<Placement>)> = Vec::new();
     let mut more = false;
-    walk(view, &keys::containers_of(family), from, |(key, value)| {
+    super::tables::walk_containers(view, (family, disk), from, |(key, value)| {
         let container = keys::container_of_key(key)?;
         if container.disk != disk {
             return Ok(true);

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hedgerow_env::{ContainerId, GroupId, Knob, PlacementEpoch};
+use hedgerow_env::{ContainerId, FamilyId, GroupId, Knob, PlacementEpoch, VirtualDiskId};
 use hedgerow_protocol::{LEVEL_HEALING, LOG_INDEX, Layout, ShardCommand};
 
 use super::rows::{BlobRow, ContainerRow, FeedRow, PlacementRow};
@@ -13,7 +13,7 @@ use super::tables::{self, standing_fence};
 use super::work::{Cursor, page};
 use super::{ShardMachine, keys, lost_blocks, query, split};
 use crate::reconcile::{Census, Container, Member, OpenLog, Step, Walk};
-use crate::state::{StateError, View};
+use crate::state::{Pair, StateError, View};
 
 /// Containers of one step.
 const STEP_CONTAINERS: usize = 1024;
@@ -41,12 +41,7 @@ pub(crate) fn step(
     let counts_moved = matches!(stage, Stage::HandsOver { to, .. } if !shards.contains(to));
     let may_share_node = ShardMachine::feature_level(view)? >= LEVEL_HEALING;
     let mut blobs = 0;
-    for (key, value) in page(
-        view,
-        keys::CONTAINER,
-        cursor,
-        Knob::SurveyContainers.of(STEP_CONTAINERS),
-    )? {
+    for (key, value) in next_rows(view, cursor, walk.only.as_ref())? {
         if blobs >= Knob::SurveyBlobs.of(STEP_BLOBS) {
             *cursor = key;
             break;
@@ -83,7 +78,7 @@ pub(crate) fn step(
         if planned
             .targets
             .iter()
-            .any(|(store, _)| container.barred.contains(store))
+            .any(|target| container.barred.contains(&target.store))
         {
             match walk.plan_again(&container) {
                 Some(other) => planned = other,
@@ -98,6 +93,35 @@ pub(crate) fn step(
         walk.end();
     }
     Ok(())
+}
+
+/// The next containers of the shard, or of the disks `only`.
+fn next_rows(
+    view: &dyn View,
+    cursor: &mut Cursor,
+    only: Option<&BTreeSet<(FamilyId, VirtualDiskId)>>,
+) -> Result<Vec<Pair>, StateError> {
+    let limit = Knob::SurveyContainers.of(STEP_CONTAINERS);
+    let Some(disks) = only else {
+        return page(view, keys::CONTAINER, cursor, limit);
+    };
+    let mut from = Some(std::mem::take(cursor)).filter(|key| !key.is_empty());
+    let resumed = from.as_deref().map(keys::container_of_key).transpose()?;
+    let first = resumed.map(|it| (it.family, it.disk.home()));
+    let mut rows = Vec::new();
+    for disk in disks.iter().filter(|disk| first <= Some(**disk)) {
+        tables::walk_containers(view, *disk, from.take(), |pair| {
+            match rows.len() < limit {
+                true => rows.push(pair.clone()),
+                false => cursor.clone_from(&pair.0),
+            }
+            Ok(cursor.is_empty())
+        })?;
+        if !cursor.is_empty() {
+            break;
+        }
+    }
+    Ok(rows)
 }
 
 /// The part of a container's stored bytes that only a rewrite frees.

@@ -149,6 +149,53 @@ pub(super) fn walk(
     }
 }
 
+/// As [`walk`] over the rows of the containers of `disk` and of their companions. The disks of a family
+/// are interleaved by index, so it seeks past the others' rows.
+pub(super) fn walk_containers(
+    view: &dyn View,
+    (family, disk): (hedgerow_env::FamilyId, hedgerow_env::VirtualDiskId),
+    from: Option<Vec<u8>>,
+    mut visit: impl FnMut(&Pair) -> Result<bool, StateError>,
+) -> Result<(), StateError> {
+    /// Rows of a scan that follows a seek. Scans grow while they end in a row of the disk.
+    const SEEK_ROWS: usize = 4;
+    let (prefix, disk) = (keys::containers_of(family), disk.home());
+    let end = after_prefix(&prefix);
+    let (mut from, mut count) = (from.unwrap_or(prefix), SEEK_ROWS);
+    loop {
+        let page = view.scan(&from, &end, count)?;
+        let mut last = None;
+        for pair in &page {
+            let container = keys::container_of_key(&pair.0)?;
+            if container.disk.home() == disk && !visit(pair)? {
+                return Ok(());
+            }
+            last = Some(container);
+        }
+        let Some(last) = last.filter(|_| page.len() == count) else {
+            return Ok(());
+        };
+        let home = ContainerId { disk, ..last };
+        let later = std::iter::once(home).chain(home.companions());
+        let next_index = (last.index.0.checked_add(1)).map(|index| ContainerId {
+            index: hedgerow_env::ContainerIndex(index),
+            ..home
+        });
+        let Some(next) = later
+            .filter(|it| it.disk > last.disk)
+            .min_by_key(|it| it.disk)
+            .or(next_index)
+        else {
+            return Ok(());
+        };
+        from = keys::container(next);
+        count = match last.disk.home() == disk {
+            true => (2 * count).min(Knob::ShardPage.of(PAGE_ROWS)),
+            false => SEEK_ROWS,
+        };
+    }
+}
+
 /// Whether W members that take new blobs lack nothing.
 fn has_quorum_of_whole(placement: &PlacementRow) -> bool {
     let members = placement.members.iter();

@@ -52,9 +52,9 @@ pub fn page(
     let mut sharing = Sharing::default();
     if after.is_none() {
         let is_counted = counters::is_complete(view)?;
-        walk(view, &keys::containers_of(family), None, |(key, value)| {
+        super::tables::walk_containers(view, (family, disk), None, |(key, value)| {
             let container = keys::container_of_key(key)?;
-            if container.disk.home() != disk || !own.has(container) {
+            if !own.has(container) {
                 return Ok(true);
             }
             let row = ContainerRow::decode(value)?;

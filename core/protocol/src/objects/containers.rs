@@ -39,33 +39,63 @@ pub fn is_derived_bucket_name(name: &str) -> bool {
     })
 }
 
-/// The buckets among `disks`, by tenant and container name.
-///
-/// A name that several buckets claim goes to the bucket with the derived name of salt 0, then to
-/// the bucket of that very name, then to the oldest. The others go by their names as buckets.
-pub fn swift_containers<'a>(
-    disks: impl IntoIterator<Item = &'a DiskEntry>,
-) -> BTreeMap<(TenantId, String), &'a DiskEntry> {
-    let claim = |entry: &'a DiskEntry| {
+/// The container that a bucket would be. Claims sort by precedence.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ContainerClaim {
+    rank: u8,
+    disk: hedgerow_env::VirtualDiskId,
+    /// The bucket's tenant.
+    pub tenant: TenantId,
+    /// The name that it claims.
+    pub container: String,
+    /// Its name as a bucket.
+    pub bucket: String,
+}
+
+impl ContainerClaim {
+    /// `None` unless `entry` is a live bucket.
+    #[must_use]
+    pub fn of(entry: &DiskEntry) -> Option<Self> {
         let record = &entry.record;
-        let (rank, name) = match entry.options.bucket()?.container {
+        let (rank, container) = match entry.options.bucket()?.container {
             Some(name) if derived_bucket_name(record.tenant, &name, 0) == record.name => (0, name),
             None => (1, record.name.clone()),
             Some(name) => (2, name),
         };
-        (record.state == DiskState::Ready).then_some((rank, name, entry))
-    };
-    let mut claims = Vec::from_iter(disks.into_iter().filter_map(claim));
-    claims.sort_by_key(|(rank, _, entry)| (*rank, entry.record.disk));
-    let mut containers = BTreeMap::new();
-    for (_, name, entry) in claims {
-        let mut key = (entry.record.tenant, name);
-        if containers.contains_key(&key) {
-            key.1.clone_from(&entry.record.name);
-        }
-        containers.entry(key).or_insert(entry);
+        (record.state == DiskState::Ready).then(|| Self {
+            rank,
+            disk: record.disk,
+            tenant: record.tenant,
+            container,
+            bucket: record.name.clone(),
+        })
     }
-    containers
+
+    /// What goes with each of `claims`, by tenant and container name.
+    ///
+    /// A name that several buckets claim goes to the bucket with the derived name of salt 0, then to
+    /// the bucket of that very name, then to the oldest. The others go by their names as buckets.
+    #[must_use]
+    pub fn resolve<T>(mut claims: Vec<(Self, T)>) -> BTreeMap<(TenantId, String), T> {
+        claims.sort_by(|one, other| one.0.cmp(&other.0));
+        let mut containers = BTreeMap::new();
+        for (claim, value) in claims {
+            let mut key = (claim.tenant, claim.container);
+            if containers.contains_key(&key) {
+                key.1 = claim.bucket;
+            }
+            containers.entry(key).or_insert(value);
+        }
+        containers
+    }
+}
+
+/// The buckets among `disks`, by tenant and container name; see [`ContainerClaim::resolve`].
+pub fn swift_containers<'a>(
+    disks: impl IntoIterator<Item = &'a DiskEntry>,
+) -> BTreeMap<(TenantId, String), &'a DiskEntry> {
+    let claim = |entry: &'a DiskEntry| Some((ContainerClaim::of(entry)?, entry));
+    ContainerClaim::resolve(disks.into_iter().filter_map(claim).collect())
 }
 
 #[cfg(test)]

@@ -83,3 +83,9 @@ pub enum ObjectError {
     #[error("the bucket's queue of event notifications is full: {0} are undelivered")]
     EventQueueFull(u64),
 }
+
+impl From<hedgerow_env::NoMemory> for ObjectError {
+    fn from(_: hedgerow_env::NoMemory) -> Self {
+        Self::Busy
+    }
+}

@@ -382,6 +382,26 @@ pub enum ObjectReply {
 }
 
 impl ObjectAction {
+    /// The data of an `Open` whose response has begun. Holders of earlier releases ignore it.
+    pub const CONTINUES: &[u8] = b"continues";
+
+    /// Whether it belongs to a transfer that has begun: a piece, or the end of an upload.
+    #[must_use]
+    pub fn continues_transfer(&self) -> bool {
+        match self {
+            Self::Write { .. } | Self::Lend { .. } | Self::Stored { .. } | Self::Read { .. } => {
+                true
+            }
+            Self::Put(put)
+            | Self::Attributed {
+                change: crate::ObjectChange::Put(put),
+                ..
+            } => put.content.stage.is_some(),
+            Self::PutPart(put) => put.content.stage.is_some(),
+            _ => false,
+        }
+    }
+
     /// Whether it may change what clients see, so that it must not be repeated after a time-out.
     #[must_use]
     pub const fn is_change(&self) -> bool {

@@ -140,7 +140,7 @@ impl PortalTable {
             port.nodes.push(record.node);
         }
         for port in ports.values_mut() {
-            if port.nodes.iter().all(|node| is_down(cluster, *node)) {
+            if port.nodes.iter().all(|node| cluster.is_node_down(*node)) {
                 port.state = PortState::Unavailable;
             } else if user.is_some_and(|user| !port.nodes.contains(&user)) {
                 port.state = PortState::Standby;
@@ -150,19 +150,28 @@ impl PortalTable {
     }
 }
 
-fn is_down(cluster: &ClusterView, node: NodeId) -> bool {
-    let liveness = cluster.node_liveness(node);
-    matches!(liveness, Liveness::Down | Liveness::Failed)
+impl ClusterView {
+    /// Whether the node is down or has failed.
+    #[must_use]
+    pub fn is_node_down(&self, node: NodeId) -> bool {
+        matches!(self.node_liveness(node), Liveness::Down | Liveness::Failed)
+    }
 }
 
 impl DiskEntry {
-    /// The node that holds the disk alone, is not down, and has reported clients of it.
+    /// The node that holds the disk alone, and has reported clients of it.
     #[must_use]
-    pub fn user(&self, cluster: &ClusterView) -> Option<NodeId> {
+    pub fn holder_with_clients(&self) -> Option<NodeId> {
         let holder = self.record.attachments.first()?.session.node;
         let has_clients = self.clients.iter().any(|(node, _)| *node == holder);
-        let is_user = has_clients && !self.record.policy.clustered && !is_down(cluster, holder);
-        is_user.then_some(holder)
+        (has_clients && !self.record.policy.clustered).then_some(holder)
+    }
+
+    /// That node, unless it is down.
+    #[must_use]
+    pub fn user(&self, cluster: &ClusterView) -> Option<NodeId> {
+        self.holder_with_clients()
+            .filter(|holder| !cluster.is_node_down(*holder))
     }
 }
 

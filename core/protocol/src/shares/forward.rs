@@ -27,6 +27,20 @@ pub enum ShareForward {
     },
     /// Asks whether the client with this IP address has connected since the node started.
     HasServed(String),
+    /// As [`ShareForward::Probe`], from a node that has no room for the share: serve it even if no client
+    /// has used it lately, and attach it if nobody has. Since protocol version 28.
+    Take(VirtualDiskId),
+}
+
+impl ShareForward {
+    /// The lowest supported protocol version that can decode this request.
+    #[must_use]
+    pub const fn since_version(&self) -> u16 {
+        match self {
+            Self::Take(_) => 28,
+            _ => crate::OLDEST_PROTOCOL_VERSION,
+        }
+    }
 }
 
 /// The reply to a [`ShareForward`].

@@ -255,6 +255,31 @@ impl Proxy {
             .collect(disk.pacing().heat(), &disk.lease().policy());
     }
 
+    /// The cluster's feature level, and the entries of at least those of `disks` that exist.
+    async fn entries_of(
+        &self,
+        disks: &[VirtualDisk],
+    ) -> Option<(
+        u16,
+        std::collections::BTreeMap<hedgerow_env::VirtualDiskId, hedgerow_protocol::DiskEntry>,
+    )> {
+        /// So many are asked for one by one, which costs less than a long list.
+        const LOOKUPS_MAX: usize = 64;
+        let groups = self.groups();
+        let lists = match disks.len() {
+            ..=LOOKUPS_MAX => {
+                let lookups = disks
+                    .iter()
+                    .map(|it| groups.disk_entry(it.id(), POLICY_TIMEOUT));
+                futures_util::future::try_join_all(lookups).await.ok()?
+            }
+            _ => vec![groups.disk_entries(None, POLICY_TIMEOUT).await.ok()?],
+        };
+        let level = lists.iter().map(|list| list.feature_level).max()?;
+        let entries = lists.into_iter().flat_map(|list| list.entries);
+        Some((level, entries.map(|it| (it.record.disk, it)).collect()))
+    }
+
     /// Reads the policies of the attached disks again if the root has changed any since.
     async fn refresh_policies(&self) {
         let index = self.groups().directory().view().state.policy_index;
@@ -263,13 +288,13 @@ impl Proxy {
         if stale.is_empty() {
             return;
         }
-        let Ok(listed) = self.groups().disk_entries(None, POLICY_TIMEOUT).await else {
+        let Some((level, entries)) = self.entries_of(&stale).await else {
             return;
         };
         for disk in stale {
-            let entry = listed.entries.iter().find(|it| it.record.disk == disk.id());
+            let entry = entries.get(&disk.id());
             let is_deleted = entry.is_none() && !disk.is_in_trash();
-            if is_deleted && listed.feature_level >= hedgerow_protocol::LEVEL_SAFE_DEFAULTS {
+            if is_deleted && level >= hedgerow_protocol::LEVEL_SAFE_DEFAULTS {
                 // It may be undeleted and written elsewhere, so nothing cached may be served.
                 disk.lose("the disk was deleted");
             }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use hedgerow_env::{Phase, VirtualDiskId, event};
-use hedgerow_protocol::{AttachMode, DiskEntries, DiskEntry};
+use hedgerow_protocol::{AttachMode, DiskEntry};
 
 use super::Proxy;
 use super::mode_policy::{Listing, ModePolicy};
@@ -77,7 +77,8 @@ impl Proxy {
     }
 
     async fn follow_modes(self) {
-        let mut list: Option<DiskEntries> = None;
+        // The clustered disks of the list with this revision.
+        let (mut revision, mut clustered) = (None, BTreeMap::new());
         while !self.0.session.is_stopping() {
             self.env().sleep(LIST_PERIOD).await;
             let mut disks = self.attached();
@@ -85,18 +86,20 @@ impl Proxy {
             let held = |id: &VirtualDiskId| self.0.session.unreleased(*id).is_some();
             self.0.modes.policies().retain(|id, _| held(id));
             if disks.is_empty() {
-                list = None;
+                (revision, clustered) = (None, BTreeMap::new());
                 continue;
             }
-            let groups = self.groups();
-            let newer = match list.as_ref().and_then(DiskEntries::revision) {
-                Some(revision) => groups.disk_entries_unless(revision, LIST_TIMEOUT).await,
-                None => groups.disk_entries(None, LIST_TIMEOUT).await.map(Some),
+            let Ok(update) = self.groups().disk_list_since(revision, LIST_TIMEOUT).await else {
+                continue;
             };
-            let Ok(newer) = newer else { continue };
-            list = newer.or(list);
-            let entries = list.iter().flat_map(|list| &list.entries);
-            for entry in entries.filter(|entry| entry.record.policy.clustered) {
+            if let Some(update) = update {
+                update.take_outdated(&mut clustered);
+                revision = update.list.revision();
+                let entries = update.list.entries.into_iter();
+                let entries = entries.filter(|entry| entry.record.policy.clustered);
+                clustered.extend(entries.map(|entry| (entry.record.name.clone(), entry)));
+            }
+            for entry in clustered.values() {
                 self.follow_entry(entry);
             }
         }

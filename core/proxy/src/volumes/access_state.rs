@@ -7,7 +7,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use hedgerow_env::{Instant, NodeId};
+use hedgerow_env::{Generation, Instant, NodeId};
 use hedgerow_ports::{AccessState, Paths, TargetPort};
 use hedgerow_protocol::{DiskEntry, DiskPort, PathAction, PathUse, PortState};
 
@@ -34,7 +34,9 @@ pub(super) struct Ports(Mutex<KnownPorts>);
 struct KnownPorts {
     /// `None` on a node without a portal.
     portals: Option<Arc<Portals>>,
-    /// The holder and the user in the last list.
+    /// The last entry's generation, its holder, and that holder if it has clients.
+    entry: Option<(Generation, Option<NodeId>, Option<NodeId>)>,
+    /// The holder and the user in the last list that counted.
     listed: (Option<NodeId>, Option<NodeId>),
     /// The node that was last known to hold the disk alone.
     holder: Option<NodeId>,
@@ -78,11 +80,6 @@ impl Ports {
         self.state().is_confirmed = false;
     }
 
-    /// Nodes may have gone down or come back.
-    pub(super) fn invalidate(&self) {
-        self.state().paths = None;
-    }
-
     /// The node at which the disk was last known to be in use.
     pub(super) fn user(&self) -> Option<NodeId> {
         self.state().user
@@ -117,13 +114,24 @@ impl Volume {
     pub(super) fn update_ports(&self, entry: &DiskEntry, portals: Arc<Portals>) {
         let first = entry.record.attachments.first();
         let holder = first.filter(|_| !entry.record.policy.clustered);
-        let user = entry.user(&self.proxy.groups().directory().view());
-        let listed = (holder.map(|held| held.session.node), user);
-        let is_newest = entry.record.generation >= self.record().generation;
+        let holder = holder.map(|held| held.session.node);
         let mut state = self.ports.state();
-        (state.portals, state.paths) = (Some(portals), None);
-        if is_newest {
-            state.learn_listed(listed, self.env().now());
+        state.entry = Some((entry.record.generation, holder, entry.holder_with_clients()));
+        state.portals = Some(portals);
+        drop(state);
+        self.confirm_ports();
+    }
+
+    /// The list still has that entry. Nodes may have gone down or come back, and a hand-over or a probe
+    /// that outweighed it may have lapsed.
+    pub(super) fn confirm_ports(&self) {
+        let newest = self.generation();
+        let mut state = self.ports.state();
+        state.paths = None;
+        if let Some((_, holder, user)) = state.entry.filter(|entry| entry.0 >= newest) {
+            let cluster = self.proxy.groups().directory().view();
+            let user = user.filter(|node| !cluster.is_node_down(*node));
+            state.learn_listed((holder, user), self.env().now());
         }
     }
 

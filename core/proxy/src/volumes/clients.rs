@@ -109,6 +109,11 @@ impl Clients {
         self.expected.retain(|_, until| now < *until);
     }
 
+    /// Whether it has no client of any kind, and the root knows that.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.connected().is_empty() && !self.needs_report()
+    }
+
     /// Whether the root may have other clients than are connected.
     pub(super) fn needs_report(&self) -> bool {
         self.reported != Some(self.connected())

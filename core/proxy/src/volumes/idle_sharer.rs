@@ -46,7 +46,7 @@ impl IdleSharer {
         KeepAttached { _connection }
     }
 
-    fn set_keys(&self, keys: Option<Arc<Keys>>) {
+    pub(super) fn set_keys(&self, keys: Option<Arc<Keys>>) {
         *self.keys.lock().expect("no panic under this lock") = keys;
     }
 

@@ -16,7 +16,8 @@
 //!
 //! Invariants: disk lists are fetched one at a time, so an older list never replaces a newer one; a
 //! disk is reported as missing only by a list that was requested after the question; a disk
-//! and its access rules come from the same list.
+//! and its access rules come from the same list; a volume that anything refers to is *active*, and
+//! nothing periodic looks at the others.
 //! Does not: speak a client protocol, or authenticate.
 
 mod access;
@@ -51,7 +52,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use hedgerow_env::{BoxFuture, Env, VirtualDiskId, event};
-use hedgerow_protocol::{DiskChap, DiskEntries, DiskEntry, DiskState, LEVEL_SAFE_DEFAULTS, Portal};
+use hedgerow_net::DiskListUpdate;
+use hedgerow_protocol::{DiskChap, DiskEntry, DiskState, LEVEL_SAFE_DEFAULTS, Portal};
 use reports::{LastReport, Reporter};
 use tokio::sync::Notify;
 use volume::Volume;
@@ -96,12 +98,14 @@ struct Registry {
 #[derive(Default)]
 struct RegistryState {
     volumes: BTreeMap<String, Arc<Volume>>,
+    /// Those that have been looked up or changed since they were last found to be quiet.
+    active: BTreeMap<VirtualDiskId, Arc<Volume>>,
     /// Requests for the list are numbered from 1: the newest that was begun, that has ended, and
     /// that was answered.
     begun: u64,
     ended: u64,
     answered: u64,
-    /// The revision of the last list. Only a long one has it, and is sent again only if it changes.
+    /// The revision of the last list. Below feature level 25 only a long one has it.
     revision: Option<u64>,
     last_reports: BTreeMap<VirtualDiskId, LastReport>,
     /// Disks with options that this release does not know.
@@ -114,6 +118,15 @@ struct RegistryState {
     /// Known once the root has recorded it.
     portals: Option<Arc<portals::Portals>>,
     stopped: bool,
+}
+
+impl RegistryState {
+    fn activate(&mut self, volume: &Arc<Volume>) {
+        self.active.entry(volume.id()).or_insert_with(|| {
+            volume.confirm_ports();
+            Arc::clone(volume)
+        });
+    }
 }
 
 impl Volumes {
@@ -203,7 +216,7 @@ impl Volumes {
     /// Whether clients' commands go through this attachment.
     #[must_use]
     pub fn uses(&self, attachment: &VirtualDisk) -> bool {
-        let volumes = self.volumes();
+        let volumes = self.active();
         let mut attached = volumes.iter().filter_map(|volume| volume.attached());
         attached.any(|used| used.is_same(attachment.latest()))
     }
@@ -213,7 +226,7 @@ impl Volumes {
     pub fn clients(&self) -> Vec<(VirtualDiskId, String)> {
         let mut all = Vec::new();
         // An iSCSI session lingers on a disk that is no longer served, only to refuse its commands.
-        for volume in self.volumes().iter().filter(|it| it.unserved().is_none()) {
+        for volume in self.active().iter().filter(|it| it.unserved().is_none()) {
             all.extend(volume.clients().into_iter().map(|name| (volume.id(), name)));
         }
         all
@@ -227,12 +240,36 @@ impl Volumes {
         self.0.state.lock().expect("no panic under this lock")
     }
 
+    /// Every volume.
     fn volumes(&self) -> Vec<Arc<Volume>> {
-        self.state().volumes.values().cloned().collect()
+        let mut state = self.state();
+        let all = Vec::from_iter(state.volumes.values().cloned());
+        all.iter().for_each(|volume| state.activate(volume));
+        all
+    }
+
+    /// The volumes that may have an attachment, a client, or anything else to do.
+    fn active(&self) -> Vec<Arc<Volume>> {
+        self.state().active.values().cloned().collect()
     }
 
     fn find(&self, name: &str) -> Option<Arc<Volume>> {
-        self.state().volumes.get(name).cloned()
+        let mut state = self.state();
+        let volume = state.volumes.get(name).cloned()?;
+        state.activate(&volume);
+        Some(volume)
+    }
+
+    /// Called once a second.
+    fn sweep(&self) {
+        for volume in self.active() {
+            volume.release_if_idle();
+            volume.release_if_idle_sharer();
+            volume.measure_if_due();
+        }
+        // New references are made only under this lock, or from one that is counted here.
+        let is_referred_to = |volume: &Arc<Volume>| Arc::strong_count(volume) > 2;
+        (self.state().active).retain(|_, volume| is_referred_to(volume) || !volume.is_quiet());
     }
 
     /// Whether the newest request for the list went unanswered.
@@ -254,11 +291,7 @@ impl Volumes {
             if env.now() >= next_sweep {
                 next_sweep = env.now() + LIST_PERIOD;
                 if answered {
-                    for volume in self.volumes() {
-                        volume.release_if_idle();
-                        volume.release_if_idle_sharer();
-                        volume.measure_if_due();
-                    }
+                    self.sweep();
                 }
             }
             env.sleep(LIST_GAP).await;
@@ -277,7 +310,7 @@ impl Volumes {
         let is_idle = |volume: &Arc<Volume>| !volume.is_used() && volume.clients().is_empty();
         skipped < nodes / IDLE_LISTS_PER_SECOND
             && !self.is_cut_off()
-            && self.volumes().iter().all(is_idle)
+            && self.active().iter().all(is_idle)
             && self.state().last_reports.is_empty()
     }
 
@@ -305,16 +338,12 @@ impl Volumes {
 
     async fn request_list(&self) -> bool {
         let (groups, revision) = (self.0.proxy.groups(), self.state().revision);
-        let listed = match revision {
-            Some(revision) => groups.disk_entries_unless(revision, LIST_TIMEOUT).await,
-            None => groups.disk_entries(None, LIST_TIMEOUT).await.map(Some),
-        };
-        match listed {
-            Ok(Some(listed)) => {
-                if !Box::pin(self.follow_portals(&listed)).await {
+        match groups.disk_list_since(revision, LIST_TIMEOUT).await {
+            Ok(Some(update)) => {
+                if !Box::pin(self.follow_portals(&update.list)).await {
                     return false;
                 }
-                self.apply(listed);
+                self.apply(update);
             }
             Ok(None) => self.confirm(),
             Err(_) => return false,
@@ -327,14 +356,20 @@ impl Volumes {
     fn confirm(&self) {
         let mut state = self.state();
         state.last_reports.retain(|_, last| !last.is_confirmed);
-        state.volumes.values().for_each(|volume| volume.listed());
+        state.active.values().for_each(|volume| volume.listed());
     }
 
-    /// Takes in a list. A disk that is gone, or whose name another disk has taken, is withdrawn.
-    fn apply(&self, listed: DiskEntries) {
+    /// Takes in a list or its changes. A disk that is gone, or whose name another disk has taken, is
+    /// withdrawn.
+    fn apply(&self, update: DiskListUpdate) {
         let mut state = self.state();
+        let mut former = update.take_outdated(&mut state.volumes);
+        former
+            .values()
+            .for_each(|it| drop(state.active.remove(&it.id())));
+        state.active.values().for_each(|volume| volume.listed());
+        let listed = update.list;
         state.revision = listed.revision();
-        let mut former = std::mem::take(&mut state.volumes);
         let (proxies, node) = (
             listed.dedicated_proxies().ok(),
             self.0.reporter.session.node,
@@ -373,11 +408,15 @@ impl Volumes {
                 volume.reservations.listed(entry.reservations(), is_strict);
             }
             volume.update(entry);
-            volume.ports.invalidate();
+            state.activate(&volume);
             state.volumes.insert(name, volume);
         }
         state.last_reports.retain(|_, last| !last.is_confirmed);
-        for (name, volume) in former {
+        self.withdraw(&mut state, former);
+    }
+
+    fn withdraw(&self, state: &mut RegistryState, gone: BTreeMap<String, Arc<Volume>>) {
+        for (name, volume) in gone {
             event!(self.env(), Info, "volumes", "no longer serving disk {name}");
             if let Some(report) = volume.withdraw() {
                 let is_confirmed = false;

@@ -167,7 +167,7 @@ impl Volumes {
     /// Fetches the reservations that the last list shows to have changed. Those that this node has
     /// to confirm are enforced in the background, since that waits for writes.
     pub(super) async fn follow_reservations(&self) {
-        let mut volumes = self.volumes();
+        let mut volumes = self.active();
         for volume in &volumes {
             volume.enforce_if_lagging();
         }

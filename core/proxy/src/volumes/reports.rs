@@ -76,7 +76,7 @@ impl Volumes {
             if self.state().stopped {
                 return;
             }
-            let mut due = self.volumes();
+            let mut due = self.active();
             due.retain(|volume| volume.needs_report());
             for some in due.chunks(REPORTS_AT_ONCE) {
                 join_all(some.iter().map(|volume| self.report(volume))).await;

@@ -196,6 +196,12 @@ impl Volume {
         listed > self.reservations.version()
     }
 
+    /// Whether it has the listed reservations, and need not confirm them.
+    pub(super) fn has_settled_reservations(&self) -> bool {
+        let listed = self.reservations.state().listed.clone();
+        !self.has_stale_reservations() && !self.lags(&listed)
+    }
+
     /// Updates the copy; `None` if the root did not answer, or the disk is gone.
     pub(super) async fn fetch_reservations(&self) -> Option<StoredReservations> {
         let client = self.path_client();

@@ -69,6 +69,11 @@ impl Throttle {
         self.wait_for(env, 1, bytes, queued).await;
     }
 
+    /// How long the head of the queue has yet to wait.
+    pub(super) fn debt(&self, now: Instant) -> std::time::Duration {
+        self.limiter().delay(now)
+    }
+
     /// Charges bytes that were not known when their request started.
     pub(super) fn charge(&self, bytes: u64, now: Instant) {
         if self.is_limited() {

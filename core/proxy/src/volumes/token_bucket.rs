@@ -98,13 +98,19 @@ impl RateLimiter {
         bytes: u64,
         now: Instant,
     ) -> Result<(), Duration> {
-        let buckets = self.requests.iter().chain(&self.bytes);
-        let delay = buckets.map(|bucket| bucket.delay(now)).max();
-        if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
+        let delay = self.delay(now);
+        if !delay.is_zero() {
             return Err(delay);
         }
         self.pay(requests, bytes, now);
         Ok(())
+    }
+
+    /// How long until no bucket is in debt.
+    pub(super) fn delay(&self, now: Instant) -> Duration {
+        let buckets = self.requests.iter().chain(&self.bytes);
+        let delays = buckets.map(|bucket| bucket.delay(now));
+        delays.max().unwrap_or_default()
     }
 
     /// Charges both limits, whatever their debt.

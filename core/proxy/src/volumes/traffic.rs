@@ -46,6 +46,23 @@ impl Traffic {
         self.throttle.set_limits(limits, self.env.now());
     }
 
+    /// Whether there are limits to wait for.
+    #[must_use]
+    pub fn is_limited(&self) -> bool {
+        self.throttle.is_limited()
+    }
+
+    /// How long it takes the limits to make up for what has passed already.
+    #[must_use]
+    pub fn debt(&self) -> std::time::Duration {
+        self.throttle.debt(self.env.now())
+    }
+
+    /// Waits until the limits allow `bytes` of a later request, which then does not wait itself.
+    pub async fn prepay(&self, bytes: u64) {
+        (self.throttle.wait_for(&self.env, 0, bytes, &self.queued)).await;
+    }
+
     /// Begins to time a request that is known to transfer `bytes`.
     #[must_use]
     pub fn begin(&self, kind: IoKind, bytes: u64) -> MeteredRequest<'_> {

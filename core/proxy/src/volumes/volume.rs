@@ -288,6 +288,18 @@ impl Volume {
         self.with(|state| state.clients.needs_report())
     }
 
+    /// Whether nothing periodic has anything to do for it, unless it is used or changed.
+    pub(super) fn is_quiet(&self) -> bool {
+        let is_unused = self.with(|state| {
+            state.attached.is_none() && state.clients.is_quiet() && !state.refuses_sessions
+        });
+        let is_quiet = is_unused && self.has_settled_reservations();
+        if is_quiet {
+            self.idle_sharer.set_keys(None);
+        }
+        is_quiet
+    }
+
     /// The report of its clients that is due; none follows the last one.
     pub(super) fn begin_report(&self) -> Option<ClientReport> {
         self.with(|state| {
@@ -356,7 +368,11 @@ impl Volume {
             state.refuses_sessions = false;
             state.clients.listed(now);
         });
-        self.ports.invalidate();
+        self.confirm_ports();
+    }
+
+    pub(super) fn generation(&self) -> Generation {
+        self.with(|state| state.record.generation)
     }
 
     /// The disk was deleted: ends its attachment and tells its sessions. Returns its last report.

@@ -3,14 +3,14 @@
 
 mod connections;
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 use hedgerow_env::{Env, Listener, Stream, event};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 use tokio_rustls::TlsAcceptor;
 
-pub use self::connections::{Admission, Connections, Slot};
+pub use self::connections::{Admission, Connections};
 
 /// Pause after a failed `accept`, such as for lack of descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -29,10 +29,7 @@ impl Source {
     /// The peer of `stream`; unspecified if it has no IP address.
     #[must_use]
     pub fn of(stream: &Stream) -> Self {
-        let address = stream.peer_address.parse::<SocketAddr>();
-        Self(address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| {
-            address.ip().to_canonical()
-        }))
+        Self(stream.peer_ip())
     }
 
     /// What limits are counted by. One IPv6 host commonly has a whole /64.

@@ -38,6 +38,11 @@ pub(super) struct Range {
     pub(super) length: u64,
 }
 
+/// The first of the pieces in which `range` is worked off.
+fn piece_length(range: Range) -> u32 {
+    u32::try_from(range.length.min(PIECE_BYTES)).expect("a small number")
+}
+
 pub(super) enum Work {
     Read(Range),
     /// `written` once the medium has the data and the verification follows.
@@ -156,6 +161,7 @@ impl Execution {
         };
         Self {
             data_out: transfer_length(range),
+            data_in: verify.map_or(0, |_| transfer_length(range)),
             ..Self::new(work, geometry)
         }
     }
@@ -174,6 +180,7 @@ impl Execution {
         };
         Self {
             data_out,
+            data_in: piece_length(range).max(data_out),
             ..Self::new(work, geometry)
         }
     }
@@ -197,6 +204,8 @@ impl Execution {
         };
         Self {
             data_out,
+            // The pattern is repeated to the length of a piece.
+            data_in: if no_data { 0 } else { piece_length(range) },
             ..Self::new(work, geometry)
         }
     }
@@ -216,7 +225,7 @@ impl Execution {
         self.data_out
     }
 
-    /// Bytes that it reads from the medium at a time.
+    /// Bytes that it holds at a time beside those: what it reads from the medium, or its pattern.
     pub(crate) fn data_in_bytes(&self) -> u32 {
         self.data_in
     }

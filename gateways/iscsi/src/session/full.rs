@@ -481,6 +481,7 @@ impl FullFeature {
         let used = execution.data_out_bytes();
         let unasked = unsolicited.map_or(command.data.len() as u64, u64::from);
         let gathering = Gathering::new(used, command.data.clone(), unsolicited);
+        (self.memory.account).set_limited(unit.device().is_rate_limited());
         let cost = u64::from(used) + u64::from(execution.data_in_bytes());
         let number = self.number();
         let task = Task {

@@ -609,6 +609,9 @@ impl Login {
         let mut agreed = self.agreed;
         agreed.first_burst = agreed.first_burst.min(agreed.max_burst);
         let status_sn = self.status_sn.wrapping_add(1);
+        if let Some(slot) = self.seed.slot.as_ref().filter(|_| entered.is_some()) {
+            slot.prove();
+        }
         let full = FullFeature::new(Start {
             session: entered.map(|(target, opened)| (target, opened.session)),
             targets: Arc::clone(&self.seed.targets),

@@ -286,6 +286,8 @@ pub(crate) struct Seed {
     pub(crate) challenge: [u8; 16],
     /// The connection's.
     pub(crate) account: Account,
+    /// Proven by a login to a disk.
+    pub(crate) slot: Option<hedgerow_env::Slot>,
     pub(crate) offers: Offers,
 }
 

@@ -62,6 +62,7 @@ impl Talk {
     ) -> Self {
         let seed = Seed {
             account: budget.account(),
+            slot: None,
             offers: Offers::USUAL,
             targets: Arc::clone(&targets),
             wake: Arc::new(Notify::new()),

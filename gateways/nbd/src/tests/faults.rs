@@ -218,15 +218,17 @@ async fn silent_connections_give_up_their_places() {
     for _ in 0..CONNECTIONS_MAX {
         silent.push(stage.raw().await);
     }
-    assert!(
-        Client::connect(&stage.env, ADDRESS, "d", true)
-            .await
-            .is_err()
-    );
+    let mut first = stage.client().await;
+    for _ in 0..2 * CONNECTIONS_MAX {
+        silent.push(stage.raw().await);
+    }
+    assert_eq!(first.perform(Command::Flush).await, Ok(Answer::Done));
+    assert!(stage.env.client_memory().connections() <= u64::from(CONNECTIONS_MAX) + 1);
     stage
         .env
         .sleep(HANDSHAKE_TIMEOUT + Duration::from_secs(1))
         .await;
+    assert_eq!(stage.env.client_memory().connections(), 1);
     assert_eq!(
         stage.client().await.perform(Command::Flush).await,
         Ok(Answer::Done)

@@ -139,9 +139,17 @@ async fn a_slow_server_does_not_count_against_its_client() {
 #[tokio::test(start_paused = true)]
 async fn one_address_cannot_take_all_connections() {
     let stage = Stage::new().await;
-    let mut open = join_all((0..SOURCE_CONNECTIONS_MAX).map(|_| stage.raw())).await;
+    let mut silent = join_all((0..SOURCE_CONNECTIONS_MAX).map(|_| stage.raw())).await;
+    let mut open = Vec::new();
+    for _ in 0..SOURCE_CONNECTIONS_MAX {
+        let mut client = stage.client();
+        client.mount("/s").await.unwrap();
+        open.push(client);
+    }
+    assert!(silent[0].record().await.is_none());
     stage.client().mount("/s").await.unwrap_err();
     assert_eq!(stage.count("closed", &["refused"]), 1);
+    assert_eq!(stage.count("closed", &["displaced"]), 256);
     stage.connect_from("10.0.0.3");
     stage.client().mount("/s").await.unwrap();
     stage.connect_from("10.0.0.2");
@@ -149,7 +157,6 @@ async fn one_address_cannot_take_all_connections() {
     stage.sleep_ms(1).await;
     stage.client().mount("/s").await.unwrap();
     stage.server.stop().await;
-    assert!(open[0].record().await.is_none());
     assert_eq!(used_bytes(&stage), 0);
 }
 

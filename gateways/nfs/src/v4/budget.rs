@@ -47,6 +47,12 @@ impl Budget {
         })
     }
 
+    /// A charge of nothing so far.
+    pub(super) fn open(self: &Arc<Self>) -> Charge {
+        let budget = Arc::clone(self);
+        Charge { budget, bytes: 0 }
+    }
+
     fn take(&self, bytes: usize) -> bool {
         let add = |used: usize| Some(used + bytes).filter(|sum| *sum <= self.limit_bytes);
         if self.used_bytes.try_update(Relaxed, Relaxed, add).is_err() {
@@ -75,6 +81,19 @@ pub(super) struct Charge {
 }
 
 impl Charge {
+    /// Whether `bytes` more would fit into its budget, which is part of no other.
+    pub(super) fn has_room_for(&self, bytes: usize) -> bool {
+        self.budget.used_bytes.load(Relaxed) + bytes <= self.budget.limit_bytes
+    }
+
+    /// Replaces `before` of its bytes by `after`, whether or not they fit: for what must not be dropped.
+    pub(super) fn exchange(&mut self, before: usize, after: usize) {
+        assert!(self.budget.parent.is_none());
+        self.budget.used_bytes.fetch_add(after, Relaxed);
+        self.budget.give(before);
+        self.bytes = self.bytes + after - before;
+    }
+
     /// Returns false, and changes nothing, if `bytes` do not fit.
     #[must_use]
     pub(super) fn resize(&mut self, bytes: usize) -> bool {

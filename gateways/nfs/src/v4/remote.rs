@@ -284,6 +284,13 @@ impl Compound<'_> {
         run: Run<'_>,
     ) -> Outcome<Result<(Summary, Answer), FileError>> {
         let (server, lease) = (self.server, self.lease());
+        if let Some(file) = self.current.place.file()
+            && let Ok(share) = server.shares.share_of(file).await
+        {
+            // The holder decides. This only tells the connection what kind of client it has.
+            let client = (self.peer, &self.peer.security);
+            drop(crate::exports::admit_over(&share, client, None));
+        }
         let is_alive = self.peer.is_alive(&server.env).await;
         // This ends the leases that had state here while this node held the share.
         server.find_attached(holder.share);

@@ -107,6 +107,7 @@ impl Connection {
             };
             let connect = Connect::parse(command, &data)?;
             let addresses = (&*self.peer_address, &*self.local_address);
+            let _running = self.slot.request();
             let admission = self.target.connect(&connect, addresses, None).await?;
             locked(&self.queue).connect(connect.queue_id, connect.entries);
             Ok(match admission {
@@ -127,6 +128,9 @@ impl Connection {
     /// Makes the connection a queue of `association`, and waits until the host may be told so.
     pub(super) async fn bind(&self, connect: &Connect, association: Arc<Association>) {
         let is_admin = connect.queue_id == 0;
+        if !association.is_discovery() {
+            self.slot.prove();
+        }
         self.binding.set(Binding {
             association: Arc::clone(&association),
             is_admin,
@@ -206,7 +210,8 @@ impl Connection {
                 ));
             }
             *memory = None;
-            *memory = self.account.try_take(log.memory_bytes());
+            // It is kept for long, so the queue's later commands must not wait behind it.
+            *memory = self.account.for_streams().try_take(log.memory_bytes());
             if memory.is_none() {
                 log.clear();
                 return Err(Status::PATH_ERROR);
@@ -223,7 +228,11 @@ impl Connection {
         capsule: &Bytes,
     ) -> Result<Request, Status> {
         let now = self.env.now();
-        let geometry = binding.association.admit_io(now)?.device.geometry();
+        let geometry = {
+            let path = binding.association.admit_io(now)?;
+            binding.account.set_limited(path.device.is_rate_limited());
+            path.device.geometry()
+        };
         let io = Io::parse(command, geometry)?;
         let input = match io.has_input() {
             true => command.input(capsule)?,

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::future::{Either, join, select};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use hedgerow_env::{
-    Account, BoxFuture, Direction, Env, Grant, Latch, Stream, StreamReader, StreamWriter,
+    Account, BoxFuture, Direction, Env, Grant, Latch, Slot, Stream, StreamReader, StreamWriter,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -66,6 +66,7 @@ pub(crate) struct Connection {
     target: Arc<Target>,
     peer_address: String,
     local_address: String,
+    slot: Slot,
     account: Account,
     queue: Mutex<Queue>,
     /// The commands that wait for their data, by transfer tag.
@@ -91,7 +92,8 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Connection {
     /// Serves `stream` until it ends, and returns once none of its commands runs in this task.
-    pub(crate) async fn serve(target: Arc<Target>, stream: Stream, account: Account) {
+    pub(crate) async fn serve(target: Arc<Target>, stream: Stream, slot: Slot) {
+        let account = target.env.client_memory().connect();
         let (outgoing, to_send) = mpsc::unbounded_channel();
         let (jobs, to_run) = mpsc::unbounded_channel();
         let this = Arc::new(Self {
@@ -100,6 +102,7 @@ impl Connection {
             peer_address: stream.peer_address.clone(),
             local_address: stream.local_address.clone(),
             account,
+            slot,
             queue: Mutex::default(),
             receivers: Mutex::default(),
             soliciting: AtomicUsize::new(0),
@@ -156,6 +159,8 @@ impl Connection {
                 Err(_) => Ending::ConnectTimeout,
             }
         };
+        let closed =
+            async { (self.slot.unless_displaced(closed).await).unwrap_or(Ending::Displaced) };
         let closed = pin!(self.target.stopping.unless_set(closed));
         match select(closed, self.account.evicted()).await {
             Either::Left((ending, _)) => ending.unwrap_or(Ending::Stopping),

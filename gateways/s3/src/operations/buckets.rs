@@ -48,14 +48,16 @@ pub(super) async fn list(call: &Call) -> Result<Response> {
     if matches!(verdict, Verdict::Deny { .. }) {
         call.check_limits("", Action::ListAllMyBuckets, Subject::default())?;
     }
-    let mut buckets = call.gateway.store.service().buckets(key.tenant).await?;
-    buckets.retain(|bucket| {
-        let name = bucket.disk.record.name.as_str();
-        name > after
-            && name.starts_with(prefix.unwrap_or_default())
-            && (verdict == Verdict::Allow || call.may_see(name))
-    });
     let limit = limit.map_or(usize::MAX, usize::from);
+    let range = hedgerow_namespace::BucketRange {
+        prefix: prefix.unwrap_or_default(),
+        after,
+        // One more tells whether the page is the last.
+        limit: limit.checked_add(1).filter(|_| region.is_none()),
+    };
+    let visible = |name: &str| verdict == Verdict::Allow || call.may_see(name);
+    let (store, mut memory) = (&call.gateway.store, call.gateway.store.expansion());
+    let mut buckets = (store.buckets(key.tenant, range, visible, &mut memory)).await?;
     if let Some(region) = region {
         buckets = in_region(call, buckets, region, limit).await?;
     }

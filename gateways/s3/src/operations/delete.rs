@@ -18,6 +18,8 @@ use crate::{request, text};
 const KEYS_MAX: usize = 1000;
 /// Deletions of one request in progress: enough for the holder to batch their transactions.
 const DELETIONS_AT_ONCE: usize = 32;
+/// Their memory, here and at the holder.
+pub(crate) const DELETIONS_BYTES: u64 = DELETIONS_AT_ONCE as u64 * hedgerow_namespace::CALL_BYTES;
 
 /// Returns the id of the delete marker that was made or removed.
 async fn delete(
@@ -121,15 +123,11 @@ async fn after_other_tasks<T>(value: T) -> T {
 }
 
 pub(super) async fn many(access: &Access<'_>, body: Payload) -> Result<Response> {
-    let list: Delete = xml::parse_whole(&body.read(LIST_BYTES_MAX).await?)?;
-    if list.objects.len() > KEYS_MAX {
+    let list = xml::parse_list::<Delete>(&body.read(LIST_BYTES_MAX).await?, "Object", KEYS_MAX)?;
+    let Some(list) = list else {
         refuse!(MalformedXML, "a request deletes at most {KEYS_MAX} keys");
-    }
-    let deletions: Vec<_> = list
-        .objects
-        .iter()
-        .map(|object| listed(access, object))
-        .collect();
+    };
+    let deletions = (0..list.objects.len()).map(|index| listed(access, &list.objects[index]));
     let deletions = stream::iter(deletions).buffered(DELETIONS_AT_ONCE);
     // A key that is refused never waits for anything, and a policy can take long to refuse it.
     let outcomes: Vec<_> = deletions.then(after_other_tasks).collect().await;

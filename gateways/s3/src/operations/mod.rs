@@ -22,6 +22,7 @@ mod read;
 mod tags;
 mod write;
 
+pub(crate) use self::delete::DELETIONS_BYTES;
 use hedgerow_http::Body;
 
 use crate::access::acl::OWNERSHIP;

@@ -246,9 +246,8 @@ impl Listed {
 
 async fn read_list(body: Payload) -> Result<Vec<Listed>> {
     let body = body.without_header_checksum().read(LIST_BYTES_MAX).await?;
-    let parts = xml::parse_whole::<CompletedMultipartUpload>(&body)?
-        .parts
-        .unwrap_or_default();
+    let list = xml::parse_list::<CompletedMultipartUpload>(&body, "Part", PARTS_MAX as usize)?;
+    let parts = list.and_then(|list| list.parts).unwrap_or_default();
     let listed = parts
         .into_iter()
         .map(Listed::new)

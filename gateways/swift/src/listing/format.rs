@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use serde_json::{Map, Value};
 
-use super::Entry;
+use super::{Entry, Items};
 use crate::error::{Error, Result};
 use crate::request::Request;
 use crate::response::{self, Response};
@@ -94,20 +94,34 @@ impl Format {
         response::with_body(StatusCode::NO_CONTENT, &self.content_type(), "")
     }
 
-    /// The listing of the `account` or `container` called `name`.
-    pub(crate) fn listing(self, kind: &str, name: &str, entries: &[Entry]) -> Response {
-        let each = entries.iter();
-        let body = match self {
-            Self::Plain if entries.is_empty() => return self.without_listing(),
-            Self::Plain => each.map(|entry| format!("{}\n", entry.name)).collect(),
-            Self::Json => format!("[{}]", each.map(json).collect::<Vec<_>>().join(",")),
-            Self::Xml(_) => format!(
-                "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<{kind} name=\"{}\">{}</{kind}>",
-                escape(name),
-                each.map(|entry| xml(kind, entry)).collect::<String>()
-            ),
+    /// One entry of an `account` or a `container`.
+    pub(super) fn item(self, parent: &str, entry: &Entry) -> String {
+        match self {
+            Self::Plain => format!("{}\n", entry.name),
+            Self::Json => json(entry),
+            Self::Xml(_) => xml(parent, entry),
+        }
+    }
+}
+
+impl Items {
+    /// The listing of the account or container called `name`.
+    pub(crate) fn into_response(mut self, name: &str) -> Response {
+        let (format, kind, texts) = (self.format, self.parent, self.texts.make_contiguous());
+        let (head, separator, tail) = match format {
+            Format::Plain if texts.is_empty() => return format.without_listing(),
+            Format::Plain => (String::new(), "", String::new()),
+            Format::Json => ("[".into(), ",", "]".into()),
+            Format::Xml(_) => {
+                let declaration = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>";
+                let head = format!("{declaration}\n<{kind} name=\"{}\">", escape(name));
+                (head, "", format!("</{kind}>"))
+            }
         };
-        response::with_body(StatusCode::OK, &self.content_type(), body)
+        let items = texts.join(separator);
+        drop(self.texts);
+        let body = self.memory.attach([head, items, tail].concat().into());
+        response::with_body(StatusCode::OK, &format.content_type(), body)
     }
 }
 

@@ -6,9 +6,11 @@ mod versions;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 
-use hedgerow_namespace::Bucket;
+use hedgerow_env::Expansion;
+use hedgerow_namespace::{Bucket, ObjectStore};
 use hedgerow_protocol::{
-    BucketEntry, LISTED_MAX, ListRange, OBJECT_KEY_BYTES_MAX, ObjectHead, VersionChoice,
+    BucketEntry, LISTED_MAX, ListRange, OBJECT_KEY_BYTES_MAX, ObjectError, ObjectHead,
+    VersionChoice,
 };
 use serde_json::{Value, json};
 
@@ -121,8 +123,12 @@ impl Query {
         &self.prefix
     }
 
-    pub(crate) fn containers(&self, all: &BTreeMap<String, BucketEntry>) -> Result<Vec<Entry>> {
-        let mut page = Page::new(self);
+    pub(crate) fn containers(
+        &self,
+        all: &BTreeMap<String, BucketEntry>,
+        (format, store): (Format, &ObjectStore),
+    ) -> Result<Items> {
+        let mut page = Page::new(self, (format, "account"), store);
         let mut last = self.after.as_str();
         for (name, bucket) in all {
             let Some(rest) = name.strip_prefix(&self.prefix) else {
@@ -146,8 +152,8 @@ impl Query {
         Ok(page.finish())
     }
 
-    pub(crate) async fn objects(&self, bucket: &Bucket) -> Result<Vec<Entry>> {
-        let mut page = Page::new(self);
+    pub(crate) async fn objects(&self, bucket: &Bucket, format: Format) -> Result<Items> {
+        let mut page = Page::new(self, (format, "container"), bucket.store());
         let mut after = self.after.clone();
         loop {
             let range = ListRange {
@@ -181,29 +187,68 @@ impl Query {
 
 /// For each common prefix the object of that name, or else the prefix.
 async fn directories(bucket: &Bucket, prefixes: Vec<String>) -> Result<Vec<Entry>> {
-    let look_up = |prefix: String| async move {
-        let head = bucket.head(&prefix, VersionChoice::Current).await;
+    let prefixes = &prefixes;
+    let look_up = |index: usize| async move {
+        let head = bucket.head(&prefixes[index], VersionChoice::Current).await;
         match head.map_err(Error::from) {
-            Err(error) if error.is_not_found() => Ok(Entry::prefix(prefix)),
+            Err(error) if error.is_not_found() => Ok(Entry::prefix(prefixes[index].clone())),
             head => head.map(Entry::object),
         }
     };
-    let look_ups: Vec<_> = prefixes.into_iter().map(look_up).collect();
-    concurrently(look_ups).await.into_iter().collect()
+    let entries = concurrently(prefixes.len(), look_up).await;
+    entries.into_iter().collect()
+}
+
+/// The entries of a listing as text, with the memory for them and for the body that they make.
+pub(crate) struct Items {
+    format: Format,
+    /// Whose entries they are: `account` or `container`.
+    parent: &'static str,
+    texts: VecDeque<String>,
+    memory: Expansion,
+}
+
+impl Items {
+    fn bytes_of(text: &str) -> usize {
+        2 * (size_of::<String>() + text.len())
+    }
+
+    fn push(&mut self, entry: &Entry) -> Result<()> {
+        let text = self.format.item(self.parent, entry);
+        (self.memory.add(Self::bytes_of(&text))).map_err(ObjectError::from)?;
+        self.texts.push_back(text);
+        Ok(())
+    }
+
+    fn drop_first(&mut self) {
+        let first = self.texts.pop_front();
+        self.memory
+            .remove(first.as_deref().map_or(0, Self::bytes_of));
+    }
 }
 
 /// Picks a listing's entries from ascending names after its lower bound.
 struct Page<'a> {
     query: &'a Query,
-    entries: VecDeque<Entry>,
+    items: Items,
     scanned: usize,
 }
 
 impl<'a> Page<'a> {
-    fn new(query: &'a Query) -> Self {
+    fn new(
+        query: &'a Query,
+        (format, parent): (Format, &'static str),
+        store: &ObjectStore,
+    ) -> Self {
+        let items = Items {
+            format,
+            parent,
+            texts: VecDeque::new(),
+            memory: store.expansion(),
+        };
         Self {
             query,
-            entries: VecDeque::new(),
+            items,
             scanned: 0,
         }
     }
@@ -213,7 +258,7 @@ impl<'a> Page<'a> {
         if self.query.is_reversed || self.query.is_path {
             return LISTED_MAX;
         }
-        let missing = u32::try_from(self.query.limit - self.entries.len());
+        let missing = u32::try_from(self.query.limit - self.items.texts.len());
         missing.unwrap_or(LISTED_MAX).clamp(1, LISTED_MAX)
     }
 
@@ -230,22 +275,21 @@ impl<'a> Page<'a> {
             )));
         }
         if !query.is_path || !entry.fields.is_empty() && entry.name != query.prefix {
-            self.entries.push_back(entry);
+            self.items.push(&entry)?;
         }
-        if self.entries.len() > query.limit {
-            self.entries.pop_front();
+        if self.items.texts.len() > query.limit {
+            self.items.drop_first();
         }
-        if !query.is_reversed && self.entries.len() == query.limit {
+        if !query.is_reversed && self.items.texts.len() == query.limit {
             return Ok(ControlFlow::Break(()));
         }
         Ok(ControlFlow::Continue(()))
     }
 
-    fn finish(self) -> Vec<Entry> {
-        let mut entries = Vec::from(self.entries);
+    fn finish(mut self) -> Items {
         if self.query.is_reversed {
-            entries.reverse();
+            self.items.texts.make_contiguous().reverse();
         }
-        entries
+        self.items
     }
 }

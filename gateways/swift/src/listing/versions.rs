@@ -4,7 +4,7 @@ use hedgerow_namespace::Bucket;
 use hedgerow_protocol::{ListRange, ObjectHead, Stamp, VersionChoice};
 use serde_json::json;
 
-use super::{Entry, Page, Query};
+use super::{Entry, Format, Items, Page, Query};
 use crate::error::{Error, Result};
 use crate::object::versions::{self, MARKER_TYPE};
 use crate::request::Request;
@@ -25,7 +25,8 @@ fn entry_of(mut head: ObjectHead) -> Entry {
 }
 
 impl Query {
-    pub(crate) async fn versions(&self, bucket: &Bucket, request: &Request) -> Result<Vec<Entry>> {
+    pub(crate) async fn versions(&self, bucket: &Bucket, request: &Request) -> Result<Items> {
+        let format = Format::of_versions(request)?;
         let marker = request
             .parameter("version_marker")
             .filter(|id| !id.is_empty());
@@ -43,7 +44,7 @@ impl Query {
             Some(_) => head.is_null,
             None => false,
         };
-        let mut page = Page::new(&query);
+        let mut page = Page::new(&query, (format, "container"), bucket.store());
         let mut range = ListRange {
             prefix: self.prefix.clone(),
             delimiter: self.delimiter.clone(),

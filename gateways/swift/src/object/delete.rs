@@ -11,7 +11,7 @@ use hedgerow_protocol::{
 };
 use hyper::StatusCode;
 
-use super::manifest::{self, Segment, Summary};
+use super::manifest::{self, Segment, Segments, Summary};
 use super::{Place, conditions, versions};
 use crate::auth::Level;
 use crate::bulk::Report;
@@ -107,7 +107,8 @@ pub(super) async fn with_segments(session: &Session, place: Place<'_>) -> Result
         ));
     }
     let mut report = Report::default();
-    match collect(session, place, version).await {
+    let mut memory = bucket.store().expansion();
+    match collect(session, (place, version), &mut memory).await {
         Ok(mut rounds) => {
             let named = rounds.pop_if(|_| version != VersionChoice::Current);
             for objects in rounds {
@@ -132,8 +133,8 @@ pub(super) async fn with_segments(session: &Session, place: Place<'_>) -> Result
 /// The objects to delete, in rounds: the plain segments, then the manifests from the deepest up.
 async fn collect(
     session: &Session,
-    place: Place<'_>,
-    mut version: VersionChoice,
+    (place, mut version): (Place<'_>, VersionChoice),
+    memory: &mut hedgerow_env::Expansion,
 ) -> Result<Vec<Vec<(String, String)>>> {
     let top = (place.container.to_owned(), place.key.to_owned());
     let mut seen = BTreeSet::from([top.clone()]);
@@ -155,11 +156,13 @@ async fn collect(
                 Err(error) if rounds.is_empty() || !error.is_not_found() => return Err(error),
                 Ok(None) | Err(_) => continue,
             };
-            for segment in segments {
+            for segment in segments.list {
                 let Segment::Object(object) = segment else {
                     continue;
                 };
                 let name = (object.container, object.key);
+                let bytes = 2 * (size_of_val(&name) + name.0.len() + name.1.len());
+                memory.add(bytes).map_err(ObjectError::from)?;
                 match (seen.insert(name.clone()), object.is_manifest) {
                     (false, _) => {}
                     (true, false) => plain.push(name),
@@ -185,7 +188,7 @@ async fn segments_of(
     session: &Session,
     place: Place<'_>,
     version: VersionChoice,
-) -> Result<Option<Vec<Segment>>> {
+) -> Result<Option<Segments>> {
     let bucket = place.open(session, Action::GetObject).await?;
     let download = (bucket.get(place.key, version, ObjectRange::All)).await?;
     if Summary::of(download.head()).is_none() {
@@ -195,5 +198,5 @@ async fn segments_of(
     if (download.head().attributes).is_locked(session.env().cluster_time().earliest) {
         return Err(ObjectError::Locked.into());
     }
-    manifest::load(download).await.map(Some)
+    manifest::load(download, bucket.store()).await.map(Some)
 }

@@ -11,7 +11,7 @@ use hedgerow_namespace::{Bucket, ObjectStore};
 use hedgerow_protocol::{Attributes, ObjectError, ObjectHead, ObjectRange, VersionChoice};
 use hyper::StatusCode;
 
-use super::manifest::{self, DYNAMIC_NOTE, STATIC_NOTE, Segment, Summary};
+use super::manifest::{self, DYNAMIC_NOTE, STATIC_NOTE, Segments, Summary};
 use super::origin::Origin;
 use super::reader::{Piece, Reader};
 use super::{large, ranges};
@@ -74,7 +74,9 @@ impl LargeObjects {
         if let Some(summary) = Summary::of(head) {
             return Ok((summary.size, summary.etag));
         }
-        let found = segments(&self.origin(bucket, guard), bucket, head).await;
+        let header = head.attributes.notes.get(DYNAMIC_NOTE);
+        let header = header.map(String::as_str).unwrap_or_default();
+        let found = large::list(&self.origin(bucket, guard), header, false).await;
         found.map(|(_, size, tag)| (size, tag)).map_err(failed)
     }
 
@@ -105,7 +107,10 @@ impl LargeObjects {
     fn origin(&self, bucket: &Bucket, guard: Arc<dyn SegmentGuard>) -> Origin {
         Origin::Foreign(
             Arc::clone(&self.0),
-            bucket.entry().disk.record.tenant,
+            (
+                bucket.entry().disk.record.tenant,
+                bucket.store().scope().clone(),
+            ),
             guard,
         )
     }
@@ -116,9 +121,9 @@ async fn segments(
     origin: &Origin,
     bucket: &Bucket,
     head: &ObjectHead,
-) -> Result<(Vec<Segment>, u64, String)> {
+) -> Result<(Segments, u64, String)> {
     if let Some(header) = head.attributes.notes.get(DYNAMIC_NOTE) {
-        return large::list(origin, header).await;
+        return large::list(origin, header, true).await;
     }
     let download = bucket
         .get(
@@ -132,7 +137,7 @@ async fn segments(
         error => error,
     })?;
     let Summary { size, etag, .. } = Summary::as_segment(head);
-    Ok((manifest::load(download).await?, size, etag))
+    Ok((manifest::load(download, bucket.store()).await?, size, etag))
 }
 
 impl LargeReader {

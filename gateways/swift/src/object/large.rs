@@ -3,18 +3,18 @@
 //! Invariant: the caller may read every segment, so a manifest tells it nothing new.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hedgerow_iam::Action;
-use hedgerow_namespace::Bucket;
-use hedgerow_protocol::{LISTED_MAX, ListRange, ObjectHead, VersionChoice};
+use hedgerow_protocol::{LISTED_MAX, ListRange, ObjectError, ObjectHead, VersionChoice};
 use serde::de::{self, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 
 use super::manifest::{
     self, DEPTH_MAX, DYNAMIC_NOTE, DYNAMIC_SEGMENTS_MAX, MANIFEST_BYTES_MAX, Reference,
-    STATIC_SEGMENTS_MAX, Segment, Stored, Summary,
+    STATIC_SEGMENTS_MAX, Segment, Segments, Stored, Summary,
 };
 use super::origin::Origin;
 use super::{Place, concurrently, content_type, ranges};
@@ -73,17 +73,11 @@ pub(super) struct Verified {
 /// Verifies the manifest that is to be stored at `place`.
 pub(super) async fn verify(session: &Session, place: Place<'_>, json: &[u8]) -> Result<Verified> {
     let items = parse(json, place)?;
-    let heads = find(session, place.tenant, &items).await?;
+    let all = check_all(session, place.tenant, &items).await?;
     let (mut stored, mut errors) = (Vec::new(), Vec::new());
     let (mut size, mut tags, mut depth) = (0_u64, String::new(), 1);
-    let count = items.len();
-    for (index, (item, head)) in items.into_iter().zip(heads).enumerate() {
+    for (index, (item, checked)) in items.iter().zip(all).enumerate() {
         let label = (item.path.as_deref()).map_or_else(|| format!("Index {index}"), text::encode);
-        let checked = match head {
-            None => check_inline(item),
-            Some(Ok(head)) => check_object(&item, &head, index + 1 == count),
-            Some(Err(error)) => Err(error.client_status().ok_or(error)?.to_string()),
-        };
         match checked {
             Ok(checked) => {
                 stored.push(checked.stored);
@@ -139,40 +133,42 @@ fn parse(json: &[u8], place: Place<'_>) -> Result<Vec<Item>> {
     Ok(items)
 }
 
-/// The object of each item that has a path.
-async fn find(
+/// Compares each item with its object. The inner errors are for the client.
+async fn check_all(
     session: &Session,
     tenant: &Tenant,
     items: &[Item],
-) -> Result<Vec<Option<Result<ObjectHead>>>> {
+) -> Result<Vec<std::result::Result<Checked, String>>> {
     let mut buckets = BTreeMap::new();
-    let mut heads = Vec::new();
-    for item in items {
-        let mut object = None;
-        if let Some(path) = &item.path {
-            let (container, key) = split_name(path)?;
-            if !buckets.contains_key(container) {
-                let bucket = session
-                    .open(tenant, container, Access::Read, Intent::CheckedLater)
-                    .await;
-                buckets.insert(container, bucket);
-            }
-            let readable = buckets[container].clone().and_then(|bucket| {
-                session.check_limits(name_of(&bucket), Action::GetObject, key)?;
-                Ok(bucket)
-            });
-            object = Some((readable, key));
+    for path in items.iter().filter_map(|item| item.path.as_deref()) {
+        let (container, _) = split_name(path)?;
+        if !buckets.contains_key(container) {
+            let bucket = session.open(tenant, container, Access::Read, Intent::CheckedLater);
+            buckets.insert(container, bucket.await);
         }
-        heads.push(head_of(object));
     }
-    Ok(concurrently(heads).await)
-}
-
-async fn head_of(object: Option<(Result<Bucket>, &str)>) -> Option<Result<ObjectHead>> {
-    Some(match object? {
-        (Ok(bucket), key) => (bucket.head(key, VersionChoice::Current).await).map_err(Error::from),
-        (Err(error), _) => Err(error),
-    })
+    let (buckets, memory) = (&buckets, &Mutex::new(session.gateway.store.expansion()));
+    let check = |index: usize| async move {
+        let item = &items[index];
+        let Some(path) = &item.path else {
+            return Ok(check_inline(item));
+        };
+        let (container, key) = split_name(path)?;
+        let head = async {
+            let bucket = buckets[container].clone()?;
+            session.check_limits(name_of(&bucket), Action::GetObject, key)?;
+            Ok::<_, Error>(bucket.head(key, VersionChoice::Current).await?)
+        };
+        let head = match head.await {
+            Ok(head) => head,
+            Err(error) => return Ok(Err(error.client_status().ok_or(error)?.to_string())),
+        };
+        let bytes = 2 * (size_of::<Checked>() + content_type(&head).len());
+        let added = memory.lock().expect("no panic under this lock").add(bytes);
+        added.map_err(ObjectError::from)?;
+        Ok(check_object(item, &head, index + 1 == items.len()))
+    };
+    concurrently(items.len(), check).await.into_iter().collect()
 }
 
 /// An item that is as the client described it.
@@ -184,8 +180,8 @@ struct Checked {
     depth: u32,
 }
 
-fn check_inline(item: Item) -> std::result::Result<Checked, String> {
-    let data = item.data.unwrap_or_default();
+fn check_inline(item: &Item) -> std::result::Result<Checked, String> {
+    let data = item.data.clone().unwrap_or_default();
     let bytes = STANDARD.decode(&data).ok().filter(|data| !data.is_empty());
     let bytes = bytes.ok_or("the data is empty, or not base64")?;
     Ok(Checked {
@@ -249,8 +245,12 @@ fn check_object(
     })
 }
 
-/// The segments that `X-Object-Manifest` names now, and the tag that they make.
-pub(super) async fn list(origin: &Origin, header: &str) -> Result<(Vec<Segment>, u64, String)> {
+/// The segments that `X-Object-Manifest` names now if they are to be read, their size, and their tag.
+pub(super) async fn list(
+    origin: &Origin,
+    header: &str,
+    is_read: bool,
+) -> Result<(Segments, u64, String)> {
     let (container, prefix) = manifest::parse_dynamic(header)?;
     let bucket = origin.open_to_list(&container, &prefix).await?;
     let mut range = ListRange {
@@ -258,32 +258,44 @@ pub(super) async fn list(origin: &Origin, header: &str) -> Result<(Vec<Segment>,
         limit: LISTED_MAX,
         ..ListRange::default()
     };
-    let (mut segments, mut tags) = (Vec::new(), String::new());
+    let (mut list, mut memory) = (Vec::new(), bucket.store().expansion());
+    let (mut count, mut total, mut tags) = (0, 0_u64, String::new());
     loop {
         let page = bucket.list(range.clone()).await?;
         let is_last = !page.is_truncated || page.entries.is_empty();
         for head in page.entries {
             let Summary { size, etag, depth } = Summary::as_segment(&head);
+            let sum = total.checked_add(size);
+            total = sum.ok_or_else(|| Error::conflict("the segments have 16 EiB or more"))?;
+            count += 1;
             tags.push_str(&head.etag);
             range.after.clone_from(&head.key);
-            segments.push(Segment::Object(Reference {
-                container: container.clone(),
-                key: head.key,
-                etag,
-                size,
-                range: 0..size,
-                is_manifest: depth > 0,
+            let names = container.len() + head.key.len() + etag.len();
+            let kept = usize::from(is_read) * (2 * size_of::<Segment>() + names);
+            (memory.add(2 * head.etag.len() + kept)).map_err(ObjectError::from)?;
+            list.extend(is_read.then(|| {
+                Segment::Object(Reference {
+                    container: container.clone(),
+                    key: head.key,
+                    etag,
+                    size,
+                    range: 0..size,
+                    is_manifest: depth > 0,
+                })
             }));
         }
-        if segments.len() > DYNAMIC_SEGMENTS_MAX {
+        if count > DYNAMIC_SEGMENTS_MAX {
             return Err(Error::conflict(format!(
                 "a dynamic large object has at most {DYNAMIC_SEGMENTS_MAX} segments"
             )));
         }
         if is_last {
-            let size = manifest::total_length(&segments);
-            let size = size.ok_or_else(|| Error::conflict("the segments have 16 EiB or more"))?;
-            return Ok((segments, size, text::md5_hex(tags.as_bytes())));
+            let memory = Some(memory);
+            return Ok((
+                Segments { list, memory },
+                total,
+                text::md5_hex(tags.as_bytes()),
+            ));
         }
     }
 }

@@ -8,7 +8,8 @@ use std::ops::Range;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
-use hedgerow_namespace::Download;
+use hedgerow_env::Expansion;
+use hedgerow_namespace::{Download, ObjectStore};
 use hedgerow_protocol::{ObjectError, ObjectHead};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -66,6 +67,14 @@ impl Summary {
 pub(super) enum Segment {
     Inline(Bytes),
     Object(Reference),
+}
+
+/// The parts of a large object, with their memory.
+#[derive(Default)]
+pub(super) struct Segments {
+    pub(super) list: Vec<Segment>,
+    /// None for a nested manifest, which the outermost one has paid for.
+    pub(super) memory: Option<Expansion>,
 }
 
 /// A segment that is another object of the account.
@@ -147,8 +156,25 @@ impl Stored {
     }
 }
 
-/// Reads the segments of the static manifest that `download` has all of.
-pub(super) async fn load(mut download: Download) -> Result<Vec<Segment>> {
+/// Reads the segments of the static manifest that `download` has all of. It takes the memory of the
+/// nested manifests too, since they are read when the response can no longer be refused.
+pub(super) async fn load(download: Download, store: &ObjectStore) -> Result<Segments> {
+    let head = download.head();
+    let size = usize::try_from(head.size).map_or(0, |size| size.min(MANIFEST_BYTES_MAX));
+    let nested = Summary::of(head).map_or(0, |it| it.depth.clamp(1, DEPTH_MAX) - 1);
+    let mut memory = store.expansion();
+    let kept = 2 * size + nested as usize * MANIFEST_BYTES_MAX;
+    memory.add(kept).map_err(ObjectError::from)?;
+    // The text and its parsed form, for a moment.
+    memory.add(2 * size).map_err(ObjectError::from)?;
+    let list = read(download).await?;
+    memory.remove(2 * size);
+    let memory = Some(memory);
+    Ok(Segments { list, memory })
+}
+
+/// As [`load`], for a manifest whose memory has been taken.
+pub(super) async fn read(mut download: Download) -> Result<Vec<Segment>> {
     let damaged = || Error::from(ObjectError::Damaged("a manifest cannot be read".into()));
     let summary = Summary::of(download.head()).ok_or_else(damaged)?;
     if download.head().size > MANIFEST_BYTES_MAX as u64 {
@@ -163,12 +189,22 @@ pub(super) async fn load(mut download: Download) -> Result<Vec<Segment>> {
     (segments.filter(|segments| total_length(segments) == Some(summary.size))).ok_or_else(damaged)
 }
 
-pub(super) fn total_length(segments: &[Segment]) -> Option<u64> {
+fn total_length(segments: &[Segment]) -> Option<u64> {
     (segments.iter()).try_fold(0_u64, |sum, segment| sum.checked_add(segment.length()))
 }
 
-/// A manifest in the form that a client sends.
-pub(super) fn raw(segments: &[Segment]) -> Bytes {
+impl Segments {
+    /// The manifest in the form that a client sends.
+    pub(super) fn into_raw(self) -> Bytes {
+        let text = raw(&self.list);
+        match self.memory {
+            Some(memory) => memory.attach(text),
+            None => text,
+        }
+    }
+}
+
+fn raw(segments: &[Segment]) -> Bytes {
     let items = segments.iter().map(|segment| match segment {
         Segment::Inline(data) => json!({"data": STANDARD.encode(data)}),
         Segment::Object(object) => {

@@ -31,6 +31,8 @@ use crate::session::{Access, Session};
 
 /// Requests to holders that one client's request has under way.
 const REQUESTS_AT_ONCE: usize = 16;
+/// Their memory.
+pub(crate) const REQUESTS_BYTES: u64 = REQUESTS_AT_ONCE as u64 * hedgerow_namespace::CALL_BYTES;
 
 /// An object's name.
 #[derive(Clone, Copy)]
@@ -92,8 +94,11 @@ pub(crate) async fn serve(
     }
 }
 
-/// Awaits all `futures`, a few at a time. The results keep their order.
-pub(crate) async fn concurrently<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
-    let results = futures_util::stream::iter(futures).buffered(REQUESTS_AT_ONCE);
+/// Runs `job` for each index below `count`, a few at a time. The results keep their order.
+pub(crate) async fn concurrently<F: Future>(
+    count: usize,
+    job: impl FnMut(usize) -> F,
+) -> Vec<F::Output> {
+    let results = futures_util::stream::iter((0..count).map(job)).buffered(REQUESTS_AT_ONCE);
     results.collect().await
 }

@@ -6,7 +6,7 @@ use hedgerow_env::TenantId;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_iam::Action;
 use hedgerow_namespace::Bucket;
-use hedgerow_protocol::ObjectHead;
+use hedgerow_protocol::{ObjectHead, RequestScope};
 
 use super::foreign::SegmentGuard;
 use crate::error::{Error, Result};
@@ -18,7 +18,7 @@ use crate::session::{Access, Session};
 pub(super) enum Origin {
     Swift(Session, Tenant),
     /// A client of another protocol, under that one's rules.
-    Foreign(Arc<Names>, TenantId, Arc<dyn SegmentGuard>),
+    Foreign(Arc<Names>, (TenantId, RequestScope), Arc<dyn SegmentGuard>),
 }
 
 impl Origin {
@@ -34,8 +34,10 @@ impl Origin {
                     .open(tenant, container, Access::Read, Intent::CheckedLater)
                     .await
             }
-            Self::Foreign(names, tenant, _) => (names.bucket(*tenant, container).await?)
-                .ok_or_else(|| Error::not_found("no such container")),
+            Self::Foreign(names, (tenant, scope), _) => {
+                (names.bucket_within(*tenant, container, scope).await?)
+                    .ok_or_else(|| Error::not_found("no such container"))
+            }
         }
     }
 

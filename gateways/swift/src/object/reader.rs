@@ -17,7 +17,7 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::StatusCode;
 use hyper::body::Frame;
 
-use super::manifest::{self, DEPTH_MAX, Reference, Segment, Summary};
+use super::manifest::{self, DEPTH_MAX, Reference, Segment, Segments, Summary};
 use super::origin::Origin;
 use crate::error::{Error, Result};
 use crate::text;
@@ -41,7 +41,7 @@ pub(super) enum Piece {
 
 /// A position in a manifest.
 pub(super) struct Cursor {
-    segments: Arc<[Segment]>,
+    segments: Arc<Segments>,
     index: usize,
     /// What is left, counted from the start of the segment at `index`.
     range: Range<u64>,
@@ -57,7 +57,7 @@ impl Piece {
         Self::Literal(Bytes::copy_from_slice(part))
     }
 
-    pub(super) fn segments(segments: Arc<[Segment]>, range: Range<u64>, depth: u32) -> Self {
+    pub(super) fn segments(segments: Arc<Segments>, range: Range<u64>, depth: u32) -> Self {
         Self::Segments(Cursor {
             segments,
             index: 0,
@@ -72,7 +72,7 @@ impl Cursor {
     fn advance(&mut self) -> Option<(usize, Range<u64>)> {
         while !self.range.is_empty() {
             let (index, Range { start, end }) = (self.index, self.range.clone());
-            let length = self.segments[index].length();
+            let length = self.segments.list[index].length();
             self.index += 1;
             self.range = start.saturating_sub(length)..end.saturating_sub(length);
             if start < length {
@@ -183,7 +183,7 @@ impl Reader {
                 let Some((index, range)) = cursor.advance() else {
                     return Ok(());
                 };
-                let opened = match &cursor.segments[index] {
+                let opened = match &cursor.segments.list[index] {
                     Segment::Inline(data) => Piece::slice(data, range),
                     Segment::Object(object) => {
                         let opened = self.open_segment(object, range, cursor.depth).await;
@@ -229,7 +229,8 @@ impl Reader {
         if depth >= DEPTH_MAX {
             return Err(Error::conflict("manifests are nested too deeply"));
         }
-        let segments = manifest::load(download).await?;
+        let (list, memory) = (manifest::read(download).await?, None);
+        let segments = Segments { list, memory };
         Ok(Piece::segments(segments.into(), range, depth + 1))
     }
 }

@@ -9,7 +9,7 @@ use hedgerow_namespace::{Bucket, Download};
 use hedgerow_protocol::{ObjectHead, ObjectRange, VersionChoice};
 use hyper::Method;
 
-use super::manifest::{self, DYNAMIC_NOTE, STATIC_NOTE, Segment, Summary};
+use super::manifest::{self, DYNAMIC_NOTE, STATIC_NOTE, Segment, Segments, Summary};
 use super::origin::Origin;
 use super::reader::Piece;
 use super::{Place, conditions, content_type, large, ranges, versions};
@@ -22,7 +22,7 @@ use crate::text;
 enum Content {
     /// The object's own bytes, of which some may be on their way.
     Own(Bucket, Option<Box<Download>>),
-    Segments(Arc<[Segment]>),
+    Segments(Arc<Segments>),
     /// A static manifest in the form that a client sends.
     Raw(Bytes),
 }
@@ -80,7 +80,7 @@ impl Source {
                 (source.size, source.etag, source.is_large) = (summary.size, summary.etag, true);
                 source.content = Content::Segments(source.load().await?.into());
             } else if wants_raw {
-                let raw = manifest::raw(&source.load().await?);
+                let raw = source.load().await?.into_raw();
                 (source.size, source.etag) = (raw.len() as u64, text::md5_hex(&raw));
                 source.content = Content::Raw(raw);
             } else {
@@ -89,8 +89,11 @@ impl Source {
         } else if let Some(header) = source.head.attributes.notes.get(DYNAMIC_NOTE)
             && !wants_manifest
         {
-            let (segments, size, etag) =
-                large::list(&Origin::of(session, place.tenant), header).await?;
+            let (origin, is_read) = (
+                Origin::of(session, place.tenant),
+                request.method != Method::HEAD,
+            );
+            let (segments, size, etag) = large::list(&origin, header, is_read).await?;
             (source.size, source.etag, source.is_large) = (size, etag, true);
             source.content = Content::Segments(segments.into());
         }
@@ -98,15 +101,13 @@ impl Source {
     }
 
     /// A static manifest's segments; none for a HEAD that does not need them.
-    async fn load(&mut self) -> Result<Vec<Segment>> {
-        let download = match &mut self.content {
-            Content::Own(_, download) => download.take(),
-            Content::Segments(_) | Content::Raw(_) => None,
-        };
-        match download {
-            Some(download) => manifest::load(*download).await,
-            None => Ok(Vec::new()),
+    async fn load(&mut self) -> Result<Segments> {
+        if let Content::Own(bucket, download) = &mut self.content
+            && let Some(download) = download.take()
+        {
+            return manifest::load(*download, bucket.store()).await;
         }
+        Ok(Segments::default())
     }
 
     pub(super) fn raw_manifest(&self) -> Option<Bytes> {
@@ -119,7 +120,7 @@ impl Source {
     /// The segments that `part-number` counts: those of a static large object.
     pub(super) fn parts(&self) -> Option<&[Segment]> {
         match &self.content {
-            Content::Segments(segments) if is_static(&self.head) => Some(&segments[..]),
+            Content::Segments(segments) if is_static(&self.head) => Some(&segments.list),
             _ => None,
         }
     }

@@ -8,15 +8,15 @@
 mod revocable;
 mod trust;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{
-    BoxFuture, Env, HostProtocol, HostSecurity, HostTls, Latch, NetworkError, RefusedCertificate,
-    Stream, SuspendedCertificates, WallTime,
+    BoxFuture, Env, Gate, GateLimits, HostProtocol, HostSecurity, HostTls, Latch, NetworkError,
+    RefusedCertificate, Stream, SuspendedCertificates, WallTime,
 };
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -29,7 +29,7 @@ pub use self::trust::{HostIdentifiers, OutsideVerifier};
 use self::trust::{Rules, Trust};
 use super::{Credential, NO_PANIC, config, handshake, stream};
 
-/// Handshakes in progress. One more ends the oldest, so idle connections cannot lock others out.
+/// Handshakes in progress. One more ends another, so idle connections cannot lock others out.
 const HANDSHAKES_MAX: usize = 256;
 /// Linux starts a process for each handshake, and gives it 20 s.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -63,14 +63,13 @@ struct Shared {
     rules: Arc<Rules>,
     /// Set once `rules` are those of the root group.
     opened: Latch<()>,
+    handshakes: Gate,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     configs: Option<Arc<Configs>>,
-    /// What ends each handshake in progress, oldest first.
-    handshakes: VecDeque<Weak<Latch<()>>>,
     open: Vec<Weak<Ticket>>,
 }
 
@@ -113,6 +112,7 @@ impl HostAcceptor {
             identifiers,
             rules: Arc::default(),
             opened: Latch::new(),
+            handshakes: Gate::new(GateLimits::total(HANDSHAKES_MAX)),
             state: Mutex::default(),
         }))
     }
@@ -213,19 +213,6 @@ impl HostAcceptor {
         open.iter().filter_map(|it| it.expiry.clone()).collect()
     }
 
-    /// Takes a place among the handshakes. The latch is set when a newer one needs that place.
-    fn begin(&self) -> (Arc<Latch<()>>, Option<Arc<Configs>>) {
-        let (displaced, mut state) = (Arc::new(Latch::new()), self.state());
-        state.handshakes.retain(|it| it.strong_count() > 0);
-        if state.handshakes.len() >= HANDSHAKES_MAX
-            && let Some(oldest) = state.handshakes.pop_front().and_then(|it| it.upgrade())
-        {
-            oldest.set(());
-        }
-        state.handshakes.push_back(Arc::downgrade(&displaced));
-        (displaced, state.configs.clone())
-    }
-
     /// Checks the certificate of a finished handshake once more, under the lock that a revocation
     /// takes to find the stream.
     fn register(
@@ -310,11 +297,13 @@ impl HostTls for HostAcceptor {
     ) -> BoxFuture<'static, Result<(Stream, HostSecurity), NetworkError>> {
         let (this, env) = (self.clone(), env.clone());
         Box::pin(async move {
-            let (displaced, configs) = this.begin();
+            let slot = this.0.handshakes.admit(stream.peer_ip());
+            let slot = slot.map_err(|full| untrusted(&full.to_string()))?;
+            let configs = this.state().configs.clone();
             let configs = configs.ok_or_else(|| untrusted("this node has no certificate"))?;
             let securing = env.timeout(HANDSHAKE_TIMEOUT, this.secure(stream, protocol, &configs));
-            let secured = displaced.unless_set(securing).await;
-            let secured = secured.map_err(|()| untrusted("too many others began after it"))?;
+            let secured = slot.unless_displaced(securing).await;
+            let secured = secured.ok_or_else(|| untrusted("too many others began after it"))?;
             secured.map_err(|_| untrusted("it timed out"))?
         })
     }

@@ -2,6 +2,7 @@
 //!
 //! A cost includes the background work that the operations cause, and excludes what idle nodes do.
 
+mod crowds;
 mod instructions;
 mod workloads;
 
@@ -26,6 +27,18 @@ const SETTLE: Duration = Duration::from_secs(30);
 const IDLE: Duration = Duration::from_secs(10);
 /// So many of the polls that took longest are candidates for the one with the most instructions.
 const CANDIDATES: usize = 40;
+/// The counts that are compared beside two crowds: their names beside each, and how much of them is noise.
+const COMPARED: [(&str, [&str; 2], f64); 3] = [
+    (
+        "allocations",
+        ["allocations_few", "allocations_many"],
+        200.0,
+    ),
+    ("rpcs", ["rpcs_few", "rpcs_many"], 2.0),
+    ("sent_kib", ["sent_kib_few", "sent_kib_many"], 2.0),
+];
+/// The name of their highest ratio.
+pub const GROWTH: &str = "growth";
 const IDLE_LABEL: &str = "idle";
 const BUSY_LABEL: &str = "busy";
 
@@ -78,36 +91,96 @@ fn run(seed: u64, workload: Workload, operations: u32, polls: Polls) -> Result<C
         Workload::Rebuild => workload.default_operations(),
         _ => operations,
     };
+    let measure = move |bed: Bed| async move {
+        let client = workload.prepare(&bed).await?;
+        let perform = client.perform(&bed, workload, operations);
+        window(&bed, (operations, IDLE, polls), perform).await
+    };
+    on_three_nodes(seed, (tuning, workload == Workload::CreateFile), measure)
+}
+
+/// Counts `operations` of a workload that [has a crowd](Workload::has_crowd), beside a smaller and
+/// then a larger one. `growth` is the highest ratio of the counts that show work.
+///
+/// # Errors
+/// The cluster does not form, or the client gets an error.
+pub fn compare(
+    seed: u64,
+    workload: Workload,
+    operations: u32,
+    [few, many]: [u32; 2],
+) -> Result<Row, String> {
+    let measure = move |bed: Bed| async move {
+        bed.world.sleep(workloads::FORMED).await;
+        let (mut crowd, mut rows) = (crowds::Crowd::prepare(&bed, workload).await?, Vec::new());
+        for members in [few, many] {
+            crowd.grow_to(&bed, members).await?;
+            // Idle buckets and shares are released meanwhile.
+            bed.world.sleep(2 * SETTLE).await;
+            let operate = crowd.operate(&bed, operations);
+            rows.push(
+                window(&bed, (operations, SETTLE, Polls::Counted), operate)
+                    .await?
+                    .row(),
+            );
+        }
+        Ok(rows)
+    };
+    let rows = on_three_nodes(seed, (Tuning::default(), true), measure)?;
+    let (mut row, mut growth) = (Row::new(), 0.0_f64);
+    for (key, [key_few, key_many], floor) in COMPARED {
+        let count = |row: &Row| row.iter().find(|it| it.0 == key).map_or(0.0, |it| it.1);
+        row.extend([(key_few, count(&rows[0])), (key_many, count(&rows[1]))]);
+        growth = growth.max((count(&rows[1]) + floor) / (count(&rows[0]) + floor));
+    }
+    row.push((GROWTH, growth));
+    Ok(row)
+}
+
+fn on_three_nodes<T, F>(
+    seed: u64,
+    (tuning, files): (Tuning, bool),
+    measure: impl FnOnce(Bed) -> F + Send + 'static,
+) -> Result<T, String>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, String>> + 'static,
+{
     let plan = Plan {
         nodes: NODES,
         racks: NODES,
         nbd: true,
-        files: workload == Workload::CreateFile,
+        files,
         tuning: Some(tuning),
         ..Plan::plain()
     };
-    let measure = move |bed: Bed| async move {
-        let client = workload.prepare(&bed).await?;
-        bed.world.sleep(SETTLE).await;
-        meter::open(Polls::Counted);
-        bed.world.sleep(IDLE).await;
-        let (idle, _) = meter::close(IDLE_LABEL);
-        let began_ns = bed.world.now_ns();
-        meter::open(polls);
-        let client = client.perform(&bed, workload, operations).await?;
-        bed.world.sleep(SETTLE).await;
-        let (busy, times) = meter::close(BUSY_LABEL);
-        drop(client);
-        Ok(Cost {
-            operations,
-            busy,
-            idle,
-            idle_windows: bed::seconds(bed.world.now_ns() - began_ns) / IDLE.as_secs_f64(),
-            times,
-        })
-    };
     let prepare = || meter::install(NODES);
     bed::run_prepared(WorldConfig::new(seed), plan, prepare, measure)
+}
+
+/// Counts the idle nodes for `idle_time`, and then `work` with what it leaves to the background.
+async fn window<T>(
+    bed: &Bed,
+    (operations, idle_time, polls): (u32, Duration, Polls),
+    work: impl Future<Output = Result<T, String>>,
+) -> Result<Cost, String> {
+    bed.world.sleep(SETTLE).await;
+    meter::open(Polls::Counted);
+    bed.world.sleep(idle_time).await;
+    let (idle, _) = meter::close(IDLE_LABEL);
+    let began_ns = bed.world.now_ns();
+    meter::open(polls);
+    let client = work.await?;
+    bed.world.sleep(SETTLE).await;
+    let (busy, times) = meter::close(BUSY_LABEL);
+    drop(client);
+    Ok(Cost {
+        operations,
+        busy,
+        idle,
+        idle_windows: bed::seconds(bed.world.now_ns() - began_ns) / idle_time.as_secs_f64(),
+        times,
+    })
 }
 
 impl Cost {

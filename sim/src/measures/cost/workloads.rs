@@ -15,7 +15,7 @@ use crate::measures::bed::Bed;
 use crate::scenario::DISK;
 use crate::world::{NBD_PORT, NodeIndex};
 
-const GATEWAY: NodeIndex = NodeIndex(0);
+pub(super) const GATEWAY: NodeIndex = NodeIndex(0);
 const BLOCK_BYTES: u32 = 4 << 10;
 const LARGE_BYTES: u32 = 1 << 20;
 const DISK_BYTES: u32 = 64 << 20;
@@ -24,10 +24,11 @@ const SMALL_DEPTH: usize = 32;
 const LARGE_DEPTH: usize = 8;
 const FILE_DEPTH: u32 = 16;
 /// The nodes have reached their feature level by then.
-const FORMED: std::time::Duration = std::time::Duration::from_secs(10);
+pub(super) const FORMED: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// A kind of operation. Each works on a full disk of 64 MiB with three copies, or on an empty share.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+/// A kind of operation. Up to `Rebuild` each works on a full disk of 64 MiB with three copies, or on an
+/// empty share. The others work beside a crowd.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 #[non_exhaustive]
 pub enum Workload {
     /// Random writes of 4 KiB through NBD, one at a time
@@ -52,6 +53,32 @@ pub enum Workload {
     CreateFile,
     /// A third copy of each MiB of a disk that has two; always 64
     Rebuild,
+    /// A disk is created, written, shown, changed and deleted beside others
+    Disks,
+    /// The same beside disks in the trash
+    DeletedDisks,
+    /// A snapshot is taken and deleted beside others of its disk
+    Snapshots,
+    /// A clone is created, written and purged beside others of its image
+    Clones,
+    /// A share is created, written, shown, changed and deleted beside others
+    Shares,
+    /// A bucket is shown, and a page of buckets is listed, beside others
+    Buckets,
+    /// An object is put and deleted, and a page is listed, beside others
+    Objects,
+    /// The same beside deleted objects
+    DeletedObjects,
+    /// A file is created and removed, and a page is listed, beside others in its directory
+    Files,
+    /// The same beside removed files
+    DeletedFiles,
+    /// A tenant is created and deleted beside others
+    Tenants,
+    /// A request's token is checked beside others
+    Tokens,
+    /// A request's access key is checked beside others
+    Keys,
 }
 
 /// A client that is connected, and has prepared its disk or share.
@@ -62,12 +89,12 @@ pub(super) enum Client {
     Admin(AdminClient, Box<DiskDetails>),
 }
 
-fn text(error: impl std::fmt::Debug) -> String {
+pub(super) fn text(error: impl std::fmt::Debug) -> String {
     format!("{error:?}")
 }
 
 /// Runs what `work` makes of the client's machine as a task of that machine.
-async fn on_machine<T, F>(bed: &Bed, work: impl FnOnce(Env) -> F) -> Result<T, String>
+pub(super) async fn on_machine<T, F>(bed: &Bed, work: impl FnOnce(Env) -> F) -> Result<T, String>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, String>> + Send + 'static,
@@ -88,8 +115,15 @@ impl Workload {
             Self::LoneWrite => 1_024,
             Self::SmallWrite | Self::MergedWrite | Self::SmallRead => 4_096,
             Self::CreateFile => 512,
+            _ if self.has_crowd() => 32,
             _ => DISK_BYTES / LARGE_BYTES,
         }
+    }
+
+    /// Whether it is counted beside two crowds of its kind.
+    #[must_use]
+    pub fn has_crowd(self) -> bool {
+        self > Self::Rebuild
     }
 
     fn is_aged(self) -> bool {

@@ -123,7 +123,7 @@ impl State {
             holds: BTreeMap::new(),
             inherited_holds: Vec::new(),
             reservations: BTreeMap::new(),
-            replies: Replies::default(),
+            replies: Replies::new(caches),
             records: BTreeMap::new(),
             clock: 0,
             metrics: FileCounters::default(),

@@ -275,6 +275,7 @@ fn the_narrowest_export_that_covers_a_client_applies() {
         name: "s".into(),
         exports: vec![Export::EVERYONE, narrow],
         tls: Default::default(),
+        is_limited: false,
     };
     let export = |client: &str| share.export_for(client.parse().unwrap()).copied();
     assert_eq!(export("::ffff:10.1.2.3"), Some(narrow));

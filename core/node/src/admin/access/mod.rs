@@ -31,6 +31,7 @@ pub(super) struct Access {
     cluster: Arc<ClusterClient>,
     lookup: Arc<Lookup>,
     pki: Arc<Pki>,
+    token_names: tokens::TokenNames,
 }
 
 impl Access {
@@ -45,6 +46,7 @@ impl Access {
             cluster: Arc::clone(cluster),
             lookup: Arc::clone(lookup),
             pki: Arc::clone(pki),
+            token_names: tokens::TokenNames::default(),
         })
     }
 }

@@ -3,7 +3,8 @@
 //! Invariants: every check reads the root, so a revocation holds at once on every node; a token
 //! whose tenant is deleted counts as revoked; a delayed creation does not undo a revocation.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard};
 
 use hedgerow_env::{TenantId, WallTime};
 use hedgerow_protocol::{
@@ -41,7 +42,40 @@ fn is_orphan(token: &TokenView, tenants: &BTreeSet<TenantId>) -> bool {
     matches!(token.role, Role::Tenant(tenant) if !tenants.contains(&tenant))
 }
 
+/// Which record had each hash when all were read last. It is only a hint where to read.
+#[derive(Default)]
+pub(super) struct TokenNames(Mutex<BTreeMap<[u8; 32], String>>);
+
+impl TokenNames {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<[u8; 32], String>> {
+        self.0.lock().expect("no panic under this lock")
+    }
+}
+
 impl Access {
+    /// The token whose secret has this hash, whether or not it is valid.
+    async fn token_with(&self, hash: Sha256Hash) -> Result<Option<TokenView>, AdminError> {
+        let hint = self.token_names.lock().get(&hash.0).cloned();
+        if let Some(name) = hint
+            && let (Some(record), _) = self
+                .cluster
+                .record::<TokenRecord>(TABLE, name.as_bytes())
+                .await?
+            && record.hash == hash
+            && (record.view.expires).is_none_or(|it| it > self.env.cluster_time().estimate)
+        {
+            return Ok(Some(record.view));
+        }
+        let mut records = self.token_records().await?;
+        records.retain(|record| record.hash != REVOKED);
+        let names = records.iter().map(|it| (it.hash.0, it.view.name.clone()));
+        *self.token_names.lock() = names.collect();
+        Ok(records
+            .into_iter()
+            .rfind(|it| it.hash == hash)
+            .map(|it| it.view))
+    }
+
     async fn token_records(&self) -> Result<Vec<TokenRecord>, AdminError> {
         let records = self.cluster.records::<TokenRecord>(TABLE, &[]).await?;
         Ok(records.into_iter().map(|(_, record)| record).collect())
@@ -52,9 +86,7 @@ impl Access {
         &self,
         hash: Sha256Hash,
     ) -> Result<TokenView, AdminError> {
-        let mut records = self.token_records().await?;
-        records.retain(|record| record.hash == hash && hash != REVOKED);
-        let Some(TokenRecord { view, .. }) = records.pop() else {
+        let Some(view) = self.token_with(hash).await? else {
             return Err(unauthenticated(
                 "the token is unknown or was revoked".into(),
             ));

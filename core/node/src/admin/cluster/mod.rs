@@ -101,6 +101,12 @@ impl ClusterClient {
         self.ask_exports(&NodeRequest::Exports).await
     }
 
+    /// Those of the disk called `name`. The nodes bring their lists of disks up to date first.
+    pub(super) async fn exports_of(&self, name: &str) -> Vec<Export> {
+        let request = NodeRequest::ExportsOf(vec![name.to_owned()]);
+        self.ask_exports(&request).await
+    }
+
     pub(super) async fn ask_exports(&self, request: &NodeRequest) -> Vec<Export> {
         let topology = self.known_topology().await;
         let nodes = topology.nodes.iter();

@@ -111,7 +111,7 @@ impl Disks {
         };
         // Whoever sends this request may not know the state `Trashed`.
         record.state = DiskState::Deleting;
-        let exports = self.cluster.exports().await;
+        let exports = self.cluster.exports_of(&record.name).await;
         Ok(AdminReply::Disk(view(record, &exports)))
     }
 

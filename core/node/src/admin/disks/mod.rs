@@ -289,10 +289,13 @@ impl Disks {
         name: &str,
     ) -> Result<AdminReply, AdminError> {
         let record = self.lookup.find_for(owner, name).await?;
-        Ok(AdminReply::Disk(view(
-            record,
-            &self.cluster.exports().await,
-        )))
+        Ok(self.shown(record).await)
+    }
+
+    /// The reply that shows one disk.
+    async fn shown(&self, record: DiskRecord) -> AdminReply {
+        let exports = self.cluster.exports_of(&record.name).await;
+        AdminReply::Disk(view(record, &exports))
     }
 
     /// Lists the disks; with an `owner`, only that tenant's.

@@ -222,9 +222,8 @@ fn report_chap_node(entry: &DiskEntry, level: u16, nodes: &Topology, fields: &mu
     }
 }
 
-/// Only a list of many disks has a revision, and only in a cluster whose nodes know `ExportsOf`.
 fn exports_request(listed: &DiskEntries) -> NodeRequest {
-    if listed.revision().is_none() || listed.entries.len() > DISK_PAGE_MAX as usize {
+    if listed.entries.len() > DISK_PAGE_MAX as usize {
         return NodeRequest::Exports;
     }
     let names = listed.entries.iter().map(|one| one.record.name.clone());

@@ -20,7 +20,7 @@ use hedgerow_proxy::{AttachError, OperationTag, Proxy, VirtualDisk};
 use tokio::sync::oneshot;
 
 use super::{Disks, check_size};
-use crate::admin::cluster::{unexpected, view};
+use crate::admin::cluster::unexpected;
 use crate::control::AdminError;
 
 /// An answer comes within this time, be it that the work goes on: an operator hears soon when the
@@ -149,7 +149,7 @@ impl Disks {
                     cut_from_bytes: Some(end),
                 } => (disk, end),
                 RootOutcome::Resized { disk, .. } => {
-                    return Ok(AdminReply::Disk(view(disk, &self.cluster.exports().await)));
+                    return Ok(self.shown(disk).await);
                 }
                 RootOutcome::Refused(refusal) => return Err(refused(refusal)),
                 other => return Err(unexpected(&other)),
@@ -253,10 +253,7 @@ impl Disks {
         if !active(Mutant::FinishedShrinkClears)
             && let Some(record) = self.cleared_meanwhile(disk).await?
         {
-            return Ok(AdminReply::Disk(view(
-                record,
-                &self.cluster.exports().await,
-            )));
+            return Ok(self.shown(record).await);
         }
         let tag = OperationTag(disk.writer().0 | 1 << 63);
         // From the end as it was when it was attached: another may have made it smaller still.
@@ -282,10 +279,7 @@ impl Disks {
                 self.tasks
                     .note_cleared(record.disk, record.size_bytes)
                     .await;
-                Ok(AdminReply::Disk(view(
-                    record,
-                    &self.cluster.exports().await,
-                )))
+                Ok(self.shown(record).await)
             }
             // The disk has its new size all the same.
             RootOutcome::Refused(refusal) => {

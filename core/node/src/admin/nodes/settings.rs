@@ -24,6 +24,7 @@ impl Nodes {
     ) -> Result<AdminReply, AdminError> {
         settings.check().map_err(AdminError::invalid)?;
         settings.checked_tiers().map_err(AdminError::invalid)?;
+        settings.checked_fill_limit().map_err(AdminError::invalid)?;
         if settings.trash_time() > hedgerow_protocol::TRASH_TIME_MAX {
             return Err(AdminError::invalid("trash-time must be at most 366 days"));
         }

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use hedgerow_env::GroupId;
 use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{FamilyId, GroupId, VirtualDiskId};
 use hedgerow_protocol::{ClusterView, DiskEntry, ReplicationReport, RootAnswer, RootQuery};
 
 use super::Surveyor;
@@ -16,6 +16,12 @@ use super::sources::DataHealth;
 /// A leader walks its containers for a report. With the other requests of a status, this stays below
 /// the client's time-out of 20 s.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The most disks that are reported on without a walk over all containers.
+const NAMED_DISKS_MAX: usize = 256;
+
+/// The view that reports go by, and the disks that they have to have; `None` for all.
+type Scope<'a> = (&'a ClusterView, Option<&'a [(FamilyId, VirtualDiskId)]>);
 
 /// The sum of the shards' reports.
 #[derive(Debug, Default)]
@@ -28,6 +34,10 @@ pub(in crate::admin) struct Copies {
 impl Surveyor {
     /// Asks every shard for a report that goes by `view`.
     pub(in crate::admin) async fn copies(&self, view: &ClusterView) -> Copies {
+        self.copies_of((view, None)).await
+    }
+
+    async fn copies_of(&self, view: Scope<'_>) -> Copies {
         let directory = self.groups.directory();
         let mut copies = Copies::default();
         let asked = directory.shards();
@@ -53,7 +63,9 @@ impl Surveyor {
         let Ok(view) = view else {
             return Vec::new();
         };
-        let (mut copies, conditions) = join(self.copies(&view), self.conditions(&view)).await;
+        let read = self.disks_read_by(entries).await;
+        let copies = self.copies_of((&view, read.as_deref()));
+        let (mut copies, conditions) = join(copies, self.conditions(&view)).await;
         self.add_corruption(&view, &conditions, &mut copies.sum)
             .await;
         if !copies.unreported.is_empty() {
@@ -64,8 +76,25 @@ impl Surveyor {
         health.ok().and_then(Result::ok).unwrap_or_default()
     }
 
-    async fn add_reports(&self, copies: &mut Copies, shards: &[GroupId], view: &ClusterView) {
-        let ask = |group: &GroupId| self.groups.replication(*group, view, REPORT_TIMEOUT);
+    /// The disks whose containers `entries` read: themselves and their ancestors. `None` if those are
+    /// too many, or not known: a deduplicated disk may read any disk of its domain.
+    async fn disks_read_by(&self, entries: &[DiskEntry]) -> Option<Vec<(FamilyId, VirtualDiskId)>> {
+        let mut ancestors = Vec::new();
+        if !active(Mutant::ReportOmitsAncestors) {
+            let none = ReplicationReport::default();
+            let found = self
+                .env
+                .timeout(REPORT_TIMEOUT, self.sources_of(entries, &none));
+            ancestors = found.await.ok()?.ok()?;
+        }
+        let records = entries.iter().chain(&ancestors).map(|entry| &entry.record);
+        let is_plain = records.clone().all(|record| !record.policy.deduplication);
+        let disks = Vec::from_iter(records.map(|record| (record.family, record.disk)));
+        (is_plain && disks.len() <= NAMED_DISKS_MAX).then_some(disks)
+    }
+
+    async fn add_reports(&self, copies: &mut Copies, shards: &[GroupId], view: Scope<'_>) {
+        let ask = |group: &GroupId| self.groups.replication_of(*group, view, REPORT_TIMEOUT);
         for (group, report) in shards.iter().zip(join_all(shards.iter().map(ask)).await) {
             match report {
                 Ok(report) => copies.sum.add(report),

@@ -163,7 +163,8 @@ impl Trash {
                  moment"
             ));
         }
-        let exports = self.cluster.exports().await;
+        let name = record.as_ref().map_or("", |record| &record.name);
+        let exports = self.cluster.exports_of(name).await;
         Ok(TrashReply::Deleted {
             disk: record.map(|record| Box::new(view(record, &exports))),
             entry,
@@ -254,7 +255,8 @@ impl Trash {
             }
             Err(error) => vec![format!("its barred hosts are unknown: {}", error.text())],
         };
-        let disk = Box::new(view(record, &self.cluster.exports().await));
+        let exports = self.cluster.exports_of(&record.name).await;
+        let disk = Box::new(view(record, &exports));
         Ok(TrashReply::Undeleted { disk, warnings })
     }
 

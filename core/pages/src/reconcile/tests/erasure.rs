@@ -53,6 +53,7 @@ impl World {
             policies: Arc::new(policies),
             stores: self.stores(),
             time,
+            fill_limit_percent: 90,
             damaged: std::collections::BTreeSet::new(),
         };
         let (mut page, ages) = plan.page(&self.shard, None).unwrap();
@@ -243,4 +244,22 @@ fn a_data_centre_aware_clone_does_not_lift_the_rack_limit_of_its_parent() {
     world.write_to(companion(), &world.stripe());
     world.settle();
     assert_eq!(world.stripe().iter().filter(|node| **node <= 3).count(), 2);
+}
+
+#[test]
+fn fragments_pass_the_fill_limit_only_when_no_more_may_be_lost() {
+    let mut world = World::coded("aaaaaa", 2);
+    for _ in 0..2 {
+        let node = world.add_node("dc1", "a");
+        world.small_pool(node, 89);
+    }
+    let mut lose = |node| {
+        world.fail(node);
+        for _ in 0..4 {
+            world.settle();
+        }
+        world.live_copies()
+    };
+    assert_eq!(lose(1), [5; 2]);
+    assert_eq!(lose(2), [5; 2]);
 }

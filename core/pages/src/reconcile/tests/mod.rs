@@ -10,6 +10,7 @@ mod racks;
 mod random;
 mod rebuild;
 mod reports;
+mod room;
 mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,11 +24,11 @@ use hedgerow_env::{
 use hedgerow_protocol::{
     ActivityKind, Change, ClusterState, ClusterView, Commit, CommitExtent, CommitTarget, Digest,
     DiskReplication, DomainId, LEVEL_HEALING, Layout, Location, MemberState, NodeRecord, NodeState,
-    NodeStatus, Placement, PlacementRule, Policy, Residence, Roles, ShardCommand, ShardOutcome,
-    ShardReply, StoreRecord, StoreStatus, Topology,
+    NodeStatus, Placement, PlacementRule, Policy, PoolFill, Residence, Roles, ShardCommand,
+    ShardOutcome, ShardReply, StoreRecord, StoreStatus, Topology,
 };
 
-use super::{Cluster, FillLevels, Heat, StuckFills, Walk};
+use super::{Claims, Cluster, FillLevels, Heat, StuckFills, Walk};
 use crate::MemoryState;
 use crate::placement::{Policies, Rules, Stores, place_among};
 use crate::shard::{ShardMachine, inspect, query, survey, work};
@@ -66,6 +67,9 @@ struct World {
     fill_levels: FillLevels,
     stuck_fills: StuckFills,
     heat: Heat,
+    claims: Claims,
+    /// The pools that are not vast: their size, and what they hold beside this shard's blobs.
+    small_pools: BTreeMap<StoreId, PoolFill>,
     /// The shards of the root's table.
     shards: BTreeSet<GroupId>,
     /// Blobs that stores have copied.
@@ -93,6 +97,8 @@ impl World {
             fill_levels: FillLevels::default(),
             stuck_fills: StuckFills::default(),
             heat: Heat::default(),
+            claims: Claims::default(),
+            small_pools: BTreeMap::new(),
             shards: BTreeSet::new(),
             copied: 0,
         };
@@ -298,6 +304,8 @@ impl World {
         let cluster = Cluster {
             balance: self.fill_levels.observe(self.now, &stores),
             stores,
+            rooms: self.claims.rooms.clone(),
+            fill_limit_percent: self.state.settings.settings.fill_limit_percent(),
             has_current_rules: true,
             rebalances: self.state.settings.settings.rebalance,
             is_held: self.state.settings.settings.is_held(),
@@ -332,13 +340,32 @@ impl World {
         self.walk(true).work.into_keys().collect()
     }
 
+    /// What `store` answers to a claim.
+    fn fill(&self, store: StoreId) -> PoolFill {
+        let Some(mut fill) = self.small_pools.get(&store).copied() else {
+            return PoolFill {
+                size_bytes: u64::MAX,
+                taken_bytes: 0,
+            };
+        };
+        let blobs = inspect::contents(&self.shard).unwrap().blobs;
+        let held = blobs.iter().filter(|blob| blob.holders.contains(&store));
+        fill.taken_bytes += held.count() as u64 * BLOB;
+        fill
+    }
+
     /// One second and one walk; returns the containers that it changed.
     fn reconcile(&mut self) -> Vec<u32> {
         self.now = self.now + Duration::from_secs(1);
         while let Some(step) = work::sweeping(&self.shard).unwrap().pop() {
             self.apply(step);
         }
-        let commands = self.walk(false).queue.admit();
+        let mut walk = self.walk(false);
+        let (moves, incoming) = (std::mem::take(&mut walk.queue).admit(), &walk.incoming);
+        let wishes = self.claims.wishes(self.now, incoming, &moves);
+        let answers = BTreeMap::from_iter(wishes.keys().map(|it| (*it, self.fill(*it))));
+        let admission = self.claims.decide((incoming, &wishes), moves, &answers);
+        let commands = admission.commands;
         let changed = commands.into_iter().map(|command| {
             let ShardCommand::Place { container, .. } = command else {
                 panic!("the reconciler only places: {command:?}");

@@ -2,17 +2,17 @@
 //!
 //! Invariant: a page reads the disks' records only of the buckets that it may list.
 
-use hedgerow_env::Knob;
+use hedgerow_env::{Knob, TenantId};
 use hedgerow_protocol::{
     BUCKET_PAGE_MAX, BucketEntry, BucketPage, BucketQuery, DiskRecord, Extensions,
 };
 
 use super::row::{self, Row};
 use crate::fields::after_prefix;
-use crate::root::{options, query, tables};
+use crate::root::{keys, options, query, tables};
 use crate::state::{StateError, View};
 
-/// Rows read at once while a page is filled.
+/// The most rows read at once while a page is filled.
 const SCAN_ROWS: usize = 1024;
 
 /// Whether the cluster has a bucket.
@@ -39,7 +39,11 @@ pub(in crate::root) fn answer(
             limit,
         } => {
             let is_owned = |row: &Row| tenant.is_none_or(|tenant| tenant == row.tenant);
-            page(view, after, *limit, is_owned, |_| Ok(true))
+            let names = match tenant.filter(|tenant| tenant.0 != 0) {
+                Some(tenant) => Names::OfTenant(tenant),
+                None => Names::Buckets,
+            };
+            page(view, (names, after), *limit, is_owned, |_| Ok(true))
         }
         BucketQuery::Due { now, after } => {
             let is_due = |row: &Row| !row.is_settled || row.due.is_some_and(|due| due <= *now);
@@ -47,7 +51,13 @@ pub(in crate::root) fn answer(
                 let standby = options::read(view, record.disk)?.options.standby();
                 Ok(record.attachments.is_empty() && standby.is_none())
             };
-            page(view, after, BUCKET_PAGE_MAX, is_due, is_free)
+            page(
+                view,
+                (Names::Buckets, after),
+                BUCKET_PAGE_MAX,
+                is_due,
+                is_free,
+            )
         }
     }
 }
@@ -57,26 +67,54 @@ fn with_record(view: &dyn View, row: Row) -> Result<(DiskRecord, Row), StateErro
     Ok((tables::disk(view, row.disk)?.ok_or_else(missing)?, row))
 }
 
+/// The table whose names a page goes through.
+#[derive(Clone, Copy)]
+enum Names {
+    Buckets,
+    /// It has the tenant's disks and shares too, but nothing of other tenants.
+    OfTenant(TenantId),
+}
+
+impl Names {
+    fn key(self, name: &str) -> Vec<u8> {
+        match self {
+            Self::Buckets => row::key(name),
+            Self::OfTenant(tenant) => keys::tenant_disk(tenant, name),
+        }
+    }
+
+    /// The bucket that a row of the table names, if it is one.
+    fn bucket(self, view: &dyn View, name: &[u8], value: &[u8]) -> Result<Option<Row>, StateError> {
+        match self {
+            Self::Buckets => Row::decode(value).map(Some),
+            Self::OfTenant(_) => Row::named(view, &String::from_utf8_lossy(name)),
+        }
+    }
+}
+
 fn page(
     view: &dyn View,
-    after: &str,
+    (names, after): (Names, &str),
     limit: u32,
     wants_row: impl Fn(&Row) -> bool,
     wants_record: impl Fn(&DiskRecord) -> Result<bool, StateError>,
 ) -> Result<BucketPage, StateError> {
     let limit = limit.clamp(1, BUCKET_PAGE_MAX) as usize;
-    let (mut from, end) = (row::key(after), after_prefix(&row::key("")));
-    let mut found: Vec<(DiskRecord, Row)> = Vec::new();
+    let prefix = names.key("");
+    let (mut from, end) = (names.key(after), after_prefix(&prefix));
+    let (mut found, mut wanted) = (Vec::<(DiskRecord, Row)>::new(), limit + 1);
     loop {
         from.push(0);
-        let rows = view.scan(&from, &end, Knob::RootPage.of(SCAN_ROWS))?;
-        let is_last = rows.len() < Knob::RootPage.of(SCAN_ROWS);
+        let count = wanted.min(Knob::RootPage.of(SCAN_ROWS));
+        let rows = view.scan(&from, &end, count)?;
+        let is_last = rows.len() < count;
+        wanted = 4 * count;
         for (key, value) in rows {
+            let row = names.bucket(view, &key[prefix.len()..], &value)?;
             from = key;
-            let row = Row::decode(&value)?;
-            if !wants_row(&row) {
+            let Some(row) = row.filter(&wants_row) else {
                 continue;
-            }
+            };
             let (record, row) = with_record(view, row)?;
             if !wants_record(&record)? {
                 continue;

@@ -35,18 +35,37 @@ pub(in crate::root) fn answer(
             Ok(TenancyAnswer::Disks(records(view, &rows)?))
         }
         TenancyQuery::Page { range, tenant } => page(view, range, *tenant),
-        TenancyQuery::EntriesUnless(known) => match listing::summary(view)? {
-            Some(summary) if summary.revision == *known => Ok(TenancyAnswer::Unchanged),
-            _ => {
-                let entries = query::polled_entries_of(view, query::disks(view)?)?;
-                Ok(TenancyAnswer::Page {
-                    total: entries.entries.len() as u64,
-                    entries,
-                    has_more: false,
-                })
-            }
-        },
+        TenancyQuery::EntriesUnless(known) => entries_since(view, *known, false),
+        TenancyQuery::ChangesSince(known) => entries_since(view, *known, true),
     }
+}
+
+/// What a node needs that has the list of the revision `known`: nothing, the changes, or all of it.
+fn entries_since(
+    view: &dyn View,
+    known: u64,
+    takes_changes: bool,
+) -> Result<TenancyAnswer, StateError> {
+    if listing::summary(view)?.is_some_and(|summary| summary.revision == known) {
+        return Ok(TenancyAnswer::Unchanged);
+    }
+    if takes_changes && let Some(names) = crate::root::list_changes::since(view, known)? {
+        let mut records = Vec::new();
+        for name in &names {
+            records.extend(query::disk_by_name(view, name)?);
+        }
+        let (names, entries) = (
+            Vec::from_iter(names),
+            query::polled_entries_of(view, records)?,
+        );
+        return Ok(TenancyAnswer::Changes { names, entries });
+    }
+    let entries = query::polled_entries_of(view, query::disks(view)?)?;
+    Ok(TenancyAnswer::Page {
+        total: entries.entries.len() as u64,
+        entries,
+        has_more: false,
+    })
 }
 
 fn reports(

@@ -452,3 +452,63 @@ fn a_renamed_disk_is_listed_for_its_tenant_under_its_new_name() {
     assert_eq!(root.page("", "", Some(ACME)), "d002 last of 2");
     assert_eq!(root.usage(ACME), (2, 2));
 }
+
+impl Root {
+    /// The names that `commands` change in the list; `None` if a proxy gets all of it.
+    fn changed_by(&mut self, commands: impl IntoIterator<Item = RootCommand>) -> Option<String> {
+        let known = self.whole_list().revision().unwrap();
+        commands.into_iter().for_each(|it| drop(self.run(it)));
+        match self.tenancy(TenancyQuery::ChangesSince(known)) {
+            TenancyAnswer::Changes { names, entries } => {
+                let mut listed = self.whole_list().entries;
+                listed.retain(|entry| names.contains(&entry.record.name));
+                assert_eq!(entries.entries, listed);
+                Some(names.join(" "))
+            }
+            TenancyAnswer::Unchanged => Some(String::new()),
+            _ => None,
+        }
+    }
+}
+
+fn with_three_disks() -> Root {
+    let mut root = cluster();
+    let feature_level = hedgerow_protocol::LEVEL_SAFE_DEFAULTS;
+    root.run(RootCommand::Finalise { feature_level });
+    for number in 1..=3 {
+        root.disk(new_disk(number, 1, owned_by(OTHER)));
+    }
+    root
+}
+
+#[test]
+fn a_proxy_gets_only_the_entries_that_have_changed() {
+    let mut root = with_three_disks();
+    let [first, second, third] = ["d001", "d002", "d003"].map(|name| root.named(name));
+    let mut limited = owned_by(OTHER);
+    limited.rules.qos.iops = Some(100);
+    let dedicated = TenantRecord {
+        proxies: vec!["node1".into()],
+        ..tenant(OTHER, 1, None)
+    };
+    for (command, names) in [
+        (change(&first, 0, limited), Some("d001")),
+        (rename(&second, 0, "other"), Some("d002 other")),
+        (attach(&first, session(1, 1), 1), Some("d001")),
+        (new_disk(4, 1, owned_by(ACME)), Some("d004")),
+        (delete_if(&third, None, false), Some("d003")),
+        (put(tenant(ACME, 1, Some(20))), Some("")),
+        (put(dedicated), None),
+    ] {
+        let changed = root.changed_by([command.clone()]);
+        assert_eq!(changed.as_deref(), names, "{command:?}");
+    }
+}
+
+#[test]
+fn a_proxy_that_has_missed_too_many_changes_gets_the_whole_list() {
+    let mut root = with_three_disks();
+    let disks = |numbers: std::ops::Range<u64>| numbers.map(|it| new_disk(it, 1, owned_by(OTHER)));
+    assert_eq!(root.changed_by(disks(4..4204)), None);
+    assert_eq!(root.changed_by(disks(5000..5001)).unwrap(), "d5000");
+}

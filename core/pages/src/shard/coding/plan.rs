@@ -10,7 +10,7 @@ use hedgerow_env::{BlobName, ClusterTime, ContainerId, Knob};
 use hedgerow_protocol::{Age, CodingJob, CodingJobs, Erasure, ShardCommand};
 
 use crate::fields::after_prefix;
-use crate::placement::{GROWTH_PERCENT_MAX, Policies, Rules, Stores, stripes};
+use crate::placement::{Policies, Rules, Stores, stripes};
 use crate::shard::moving::Own;
 use crate::shard::rows::ContainerRow;
 use crate::shard::{keys, tables};
@@ -47,6 +47,8 @@ pub(crate) struct CodingPlan {
     pub(crate) policies: Arc<Policies>,
     pub(crate) stores: Stores,
     pub(crate) time: ClusterTime,
+    /// Coded data changes its form only below this fill level.
+    pub(crate) fill_limit_percent: u8,
     /// Blobs with a corrupt unit that only their relocation gets rid of.
     pub(crate) damaged: BTreeSet<BlobName>,
 }
@@ -151,7 +153,9 @@ impl CodingPlan {
                 takes_fresh: codes
                     && used_percent >= EARLY_PERCENT
                     && copies.stored_bytes >= EARLY_BYTES_MIN,
-                takes_coded: target == wanted && has_unwanted && used_percent < GROWTH_PERCENT_MAX,
+                takes_coded: target == wanted
+                    && has_unwanted
+                    && used_percent < self.fill_limit_percent,
                 used_percent,
             };
             let (stores, members) = (&self.stores, writable(row));

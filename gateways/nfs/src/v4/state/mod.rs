@@ -180,14 +180,19 @@ pub(super) struct ShareState {
 
 impl ShareState {
     /// Begins with the records that an earlier holder left.
-    pub(super) fn new(issuer: u32, records: Records, now: Instant) -> Self {
+    pub(super) fn new(
+        issuer: u32,
+        records: Records,
+        budget: &Arc<super::budget::Budget>,
+        now: Instant,
+    ) -> Self {
         Self {
             issuer,
             last_serial: 0,
             files: BTreeMap::new(),
             holders: BTreeMap::new(),
             is_retired: false,
-            nlm: NlmLocks::new(&records),
+            nlm: NlmLocks::new(&records, budget.open()),
             grace: Grace::new(&records, now),
             records,
         }

@@ -13,6 +13,7 @@ use hedgerow_namespace::files::{FileHandle, RECORDS_MAX, RequestId, ShareLock};
 
 use super::{Denied, Refusal, ShareState, conflicting_claims, listing};
 use crate::forward::decode_address;
+use crate::v4::budget::Charge;
 use crate::v4::ranges::{ByteLock, LockedRanges};
 use crate::v4::records::Records;
 use crate::v4::wire::{ClientId, Status};
@@ -63,8 +64,14 @@ pub(crate) type NlmLock<'a> = (FileHandle, &'a NlmOwner, ByteLock);
 
 type Holding = (NlmHost, LockedRanges);
 
-#[derive(Default)]
+/// What a holding takes here and in its records.
+fn bytes_of(owner: &NlmOwner, ranges: &LockedRanges) -> usize {
+    1024 + 4 * owner.name.len() + 96 * ranges.len()
+}
+
 pub(super) struct NlmLocks {
+    /// Only a new lock is refused for lack of memory.
+    charge: Charge,
     files: BTreeMap<FileHandle, BTreeMap<NlmOwner, Holding>>,
     /// The addresses whose locks were in somebody's way since their hosts were last checked.
     contended: std::cell::RefCell<BTreeSet<IpAddr>>,
@@ -124,10 +131,15 @@ fn decode(input: &mut Decoder) -> Result<(FileHandle, NlmOwner, Holding), XdrErr
 }
 
 impl NlmLocks {
-    pub(super) fn new(records: &Records) -> Self {
-        let mut locks = Self::default();
+    pub(super) fn new(records: &Records, charge: Charge) -> Self {
+        let mut locks = Self {
+            charge,
+            files: BTreeMap::new(),
+            contended: std::cell::RefCell::default(),
+        };
         for (_, value) in records.stored(KEY_PREFIX) {
             if let Ok((file, owner, holding)) = decode(&mut Decoder::new(value.clone())) {
+                locks.charge.exchange(0, bytes_of(&owner, &holding.1));
                 locks.files.entry(file).or_default().insert(owner, holding);
             }
         }
@@ -187,10 +199,13 @@ impl NlmLocks {
         let value = value.filter(|_| !active(Mutant::NlmLockNotStored));
         records.set(key_of(file, owner), value, true);
         let owners = self.files.entry(file).or_default();
-        match is_held {
+        let after = usize::from(is_held) * bytes_of(owner, &new.1);
+        let former = match is_held {
             true => owners.insert(owner.clone(), new),
             false => owners.remove(owner),
         };
+        let before = former.map_or(0, |(_, ranges)| bytes_of(owner, &ranges));
+        self.charge.exchange(before, after);
         if owners.is_empty() {
             self.files.remove(&file);
         }
@@ -234,7 +249,16 @@ impl ShareState {
             None if self.nlm.all().count() < HOLDINGS_MAX => LockedRanges::default().with(wanted),
             None => return Err(Status::NOSPC.into()),
         };
-        if ranges.len() > RANGES_MAX || !self.records.has_room_for(&key_of(file, owner)) {
+        let held = self
+            .nlm
+            .get(file, owner)
+            .map_or(0, |(_, it)| bytes_of(owner, it));
+        let added = bytes_of(owner, &ranges).saturating_sub(held);
+        let has_memory = added == 0 || self.nlm.charge.has_room_for(added);
+        if ranges.len() > RANGES_MAX
+            || !has_memory
+            || !self.records.has_room_for(&key_of(file, owner))
+        {
             return Err(Status::NOSPC.into());
         }
         (self.nlm).set(&mut self.records, file, owner, (host, ranges));

@@ -1,4 +1,5 @@
-//! [`Site`]: the cluster of a run, and the operator's means to wait for it and to scrub it.
+//! [`Site`]: the cluster of a class that has steps of its own, and the operator's means to wait for it
+//! and to scrub it.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -9,45 +10,47 @@ use hedgerow_admin::{AdminClient, DiskHealth, Scrub};
 use hedgerow_env::{Env, HaltReason, Random, event};
 use hedgerow_node::Node;
 
-use super::Rotting;
 use crate::oracles::{invariants, replicas};
 use crate::scenario::{Cluster, Failure, Plan};
 use crate::world::{Crash, NodeIndex, PPM, World};
 
-pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// For each step: leases lapse, replicas rejoin, and repairs back off for up to a minute.
 const STEP_LIMIT: Duration = Duration::from_secs(150);
 /// For one call of a client.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
 
-pub(super) fn text(error: impl std::fmt::Display) -> String {
+pub(crate) fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-pub(super) struct Site {
-    pub(super) world: World,
-    pub(super) cluster: Cluster,
-    pub(super) rot: Rotting,
+pub(crate) struct Site {
+    pub(crate) world: World,
+    pub(crate) cluster: Cluster,
     /// Of the operator's machine, which never fails.
     env: Env,
     /// Raft records have rotted and no scrub has passed since. A node that reads one may halt.
-    pub(super) has_rotten_raft_log: Cell<bool>,
+    pub(crate) has_rotten_raft_log: Cell<bool>,
 }
 
 impl Site {
-    pub(super) fn start(world: &World, plan: &Plan, rot: Rotting) -> Self {
-        let cluster = Cluster::start_small(world, plan, 0);
+    /// The last `spares` of the nodes are not started yet.
+    pub(crate) fn start(world: &World, plan: &Plan, spares: u16) -> Self {
+        let cluster = Cluster::start_small(world, plan, spares);
         Self {
             world: world.clone(),
             env: world.env(cluster.machine()).expect("it never fails"),
             cluster,
-            rot,
             has_rotten_raft_log: Cell::new(false),
         }
     }
 
+    pub(crate) fn now(&self) -> hedgerow_env::Instant {
+        self.env.now()
+    }
+
     /// A client of the nodes that are up.
-    pub(super) fn client(&self) -> AdminClient {
+    pub(crate) fn client(&self) -> AdminClient {
         let addresses = self
             .running()
             .into_iter()
@@ -61,13 +64,13 @@ impl Site {
         nodes
     }
 
-    pub(super) fn any_node(&self, random: &mut Random) -> NodeIndex {
+    pub(crate) fn any_node(&self, random: &mut Random) -> NodeIndex {
         let nodes = self.running();
         nodes[random.index(nodes.len())]
     }
 
     /// A step for the story of a failure.
-    pub(super) fn note(&self, text: &str) {
+    pub(crate) fn note(&self, text: &str) {
         event!(self.env, Info, "incident", "{text}");
     }
 
@@ -79,7 +82,7 @@ impl Site {
     }
 
     /// What `work` returns as a task of the node.
-    pub(super) async fn on<T, F>(
+    pub(crate) async fn on<T, F>(
         &self,
         index: NodeIndex,
         work: impl FnOnce(Node) -> F,
@@ -91,14 +94,14 @@ impl Site {
         let is_down = || format!("node {index} is down");
         let node = self.cluster.node(index).ok_or_else(is_down)?;
         let ((answer, result), working) = (tokio::sync::oneshot::channel(), work(node.clone()));
-        (node.env()).spawn("rot", async move { drop(answer.send(working.await)) });
+        (node.env()).spawn("site", async move { drop(answer.send(working.await)) });
         self.within(CALL_LIMIT, result)
             .await?
             .map_err(|_| is_down())
     }
 
     /// Repeats `attempt` until it succeeds. `oracle` fires if it never does.
-    pub(super) async fn until<T>(
+    pub(crate) async fn until<T>(
         &self,
         (oracle, what): (&'static str, &str),
         mut attempt: impl AsyncFnMut() -> Result<T, String>,
@@ -139,7 +142,7 @@ impl Site {
     }
 
     /// Judges what nodes have logged since the last call. Only rot excuses the loss of a replica.
-    pub(super) fn check_logs(&self, was_rotten: bool) -> Result<(), Failure> {
+    pub(crate) fn check_logs(&self, was_rotten: bool) -> Result<(), Failure> {
         self.supervise()?;
         let errors = self.world.take_errors();
         invariants::check(&errors, &self.cluster)?;
@@ -150,11 +153,13 @@ impl Site {
     }
 
     /// Waits until every node answers and every group has all its replicas.
-    pub(super) async fn settle(&self) -> Result<(), Failure> {
+    pub(crate) async fn settle(&self) -> Result<(), Failure> {
         let is_settled = async || {
             let status = self.client().status().await.map_err(text)?;
-            let replicas = self.rot.group_replicas();
-            let is_settled = status.nodes.len() == self.cluster.indexes().len()
+            let replicas = self.cluster.group_replicas();
+            let mut started = self.cluster.indexes();
+            started.retain(|node| self.cluster.has_appeared(*node));
+            let is_settled = status.nodes.len() == started.len()
                 && status.silent_nodes.is_empty()
                 && status.catching_up.is_empty()
                 && !status.shards.is_empty()
@@ -166,7 +171,7 @@ impl Site {
         self.until(("formation", "settling"), is_settled).await
     }
 
-    pub(super) async fn health_of(&self, disk: &str) -> Result<DiskHealth, String> {
+    pub(crate) async fn health_of(&self, disk: &str) -> Result<DiskHealth, String> {
         let status = self.client().status().await.map_err(text)?;
         let mut disks = status.disk_health.into_iter().flatten();
         let found = disks.find(|it| it.name == disk);
@@ -174,7 +179,7 @@ impl Site {
     }
 
     /// One scrub that has covered every pool and replica, as `hedgerow scrub` runs it.
-    pub(super) async fn try_scrub(&self) -> Result<Scrub, String> {
+    pub(crate) async fn try_scrub(&self) -> Result<Scrub, String> {
         let client = self.client();
         let started = client.start_scrub(None).await.map_err(text)?;
         let following = self.within(STEP_LIMIT, client.wait_for_scrub(started, |_| {}));
@@ -186,19 +191,19 @@ impl Site {
         }
     }
 
-    pub(super) async fn scrub(&self) -> Result<Scrub, Failure> {
+    pub(crate) async fn scrub(&self) -> Result<Scrub, Failure> {
         let scrub = async || self.try_scrub().await;
-        self.until((super::SCRUB, "scrubbing"), scrub).await
+        self.until(("scrub", "scrubbing"), scrub).await
     }
 
-    pub(super) fn drop_all_caches(&self) {
+    pub(crate) fn drop_all_caches(&self) {
         for node in self.cluster.indexes() {
             self.world.drop_caches(node, PPM);
         }
     }
 
     /// All nodes that are up lose power, and start again.
-    pub(super) fn black_out(&self) {
+    pub(crate) fn black_out(&self) {
         self.note("the power fails everywhere, and returns");
         for node in self.running() {
             self.world.crash(node, Crash::RESET);
