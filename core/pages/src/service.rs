@@ -408,6 +408,35 @@ impl Asked<'_> {
         self.front.reads.linearizable(replica, ask).await
     }
 
+    async fn pull(
+        &self,
+        store: hedgerow_env::StoreId,
+        after: u64,
+        limit: u32,
+    ) -> Result<ShardReply, Failure> {
+        if self.front.stands_at(self.replica.applied_index(), after) {
+            // Most pulls of an idle shard: answered without a look at the state.
+            return Ok(query::no_changes(after));
+        }
+        let request = ShardRequest::Pull {
+            store,
+            after,
+            limit,
+        };
+        // A feed is a prefix of the log: one that is not the newest misleads nobody.
+        let ask = move |view: &dyn View, index| {
+            if let Some(refusal) = moving::refusal_of(view, &request)? {
+                return Ok((index, index, ShardReply::Refused(refusal)));
+            }
+            let position = split::position(view, index)?;
+            let reply = query::pull(view, position, store, after, limit)?;
+            Ok((index, position, reply))
+        };
+        let (index, position, reply) = reads::local(&self.replica, ask).await?;
+        self.front.note(index, position, &reply);
+        Ok(reply)
+    }
+
     async fn answer_shard(&self, request: ShardRequest) -> Result<ShardReply, Failure> {
         match request {
             ShardRequest::Propose(mut commands) => {
@@ -438,28 +467,11 @@ impl Asked<'_> {
                 };
                 self.substitute(&wish).await
             }
-            request @ ShardRequest::Pull {
+            ShardRequest::Pull {
                 store,
                 after,
                 limit,
-            } => {
-                if self.front.stands_at(self.replica.applied_index(), after) {
-                    // Most pulls of an idle shard: answered without a look at the state.
-                    return Ok(query::no_changes(after));
-                }
-                // A feed is a prefix of the log: one that is not the newest misleads nobody.
-                let ask = move |view: &dyn View, index| {
-                    if let Some(refusal) = moving::refusal_of(view, &request)? {
-                        return Ok((index, index, ShardReply::Refused(refusal)));
-                    }
-                    let position = split::position(view, index)?;
-                    let reply = query::pull(view, position, store, after, limit)?;
-                    Ok((index, position, reply))
-                };
-                let (index, position, reply) = reads::local(&self.replica, ask).await?;
-                self.front.note(index, position, &reply);
-                Ok(reply)
-            }
+            } => self.pull(store, after, limit).await,
             ShardRequest::Replication {
                 topology_index,
                 state_index,

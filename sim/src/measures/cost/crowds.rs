@@ -179,7 +179,7 @@ impl Client {
 
     /// Creates a file, reads the first page of its directory, and perhaps removes it.
     async fn add_file(&self, share: &str, name: &str, removes: bool) -> Done {
-        let first_xid = self.env.random("xid").bits() as u32;
+        let first_xid = u32::try_from(self.env.random("xid").below(1 << 31)).map_err(text)?;
         let mut client = nfs::Client::new(&self.env, &self.nfs_address, first_xid);
         let root = client.mount(&format!("/{share}")).await.map_err(text)?;
         let (new, set) = (
