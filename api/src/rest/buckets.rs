@@ -121,6 +121,7 @@ async fn list_buckets(
             limit: Some(DISK_PAGE_MAX),
             ..filter
         };
+        let _turn = caller.whole_list.lock().await;
         let mut buckets = all_buckets(&caller, filter).await?;
         buckets.retain(|it| query.health.is_none_or(|health| health.admits(it.health)));
         let sort = query.sort.unwrap_or_default();

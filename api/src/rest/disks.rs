@@ -104,6 +104,7 @@ async fn list_disks(
     let paging = Paging { limit, cursor };
     let (after, limit) = (paging.after()?, Some(paging.limit()?));
     if kind.is_some() || health.is_some() || sort.is_some() {
+        let _turn = caller.whole_list.lock().await;
         let mut disks = all_disks(&caller.client, search, tenant).await?;
         disks.retain(|it| kind.is_none_or(|kind| kind == it.kind));
         disks.retain(|it| health.is_none_or(|health| health.admits(it.health)));

@@ -1,6 +1,7 @@
 //! Lists that are filtered by health or sorted by more than names.
 //!
 //! The root pages by name and knows no health, so such a list reads every disk for each page.
+//! A node makes one of them at a time, which bounds their memory.
 
 use hedgerow_admin::{AdminClient, AdminError, DiskDetails, DiskFilter, Health};
 use hedgerow_protocol::DISK_PAGE_MAX;

@@ -36,6 +36,8 @@ pub(crate) struct Caller {
     pub(crate) identity: Identity,
     pub(crate) env: Env,
     pub(crate) backup_jobs: Arc<BackupJobs>,
+    /// Held while a request has all disks in memory.
+    pub(crate) whole_list: Arc<tokio::sync::Mutex<()>>,
     /// Checks no rights: it is for transfers that `client` has had authorised.
     pub(crate) objects: Option<ObjectStore>,
 }
@@ -90,6 +92,7 @@ pub(super) struct Authenticator {
     host: Arc<dyn Host>,
     memory: Mutex<Memory>,
     backup_jobs: Arc<BackupJobs>,
+    whole_list: Arc<tokio::sync::Mutex<()>>,
 }
 
 fn bearer(headers: &HeaderMap) -> Result<&str, Rejection> {
@@ -111,6 +114,7 @@ impl Authenticator {
         let own = AdminClient::local(env.clone(), host.clone(), Principal::local());
         Self {
             backup_jobs: BackupJobs::new(env.clone(), own),
+            whole_list: Arc::default(),
             env,
             host,
             memory: Mutex::default(),
@@ -216,6 +220,7 @@ pub(super) async fn authenticate(
         identity,
         env: authenticator.env.clone(),
         backup_jobs: Arc::clone(&authenticator.backup_jobs),
+        whole_list: Arc::clone(&authenticator.whole_list),
         objects: authenticator.host.objects(),
     });
     Ok(next.run(request).await)

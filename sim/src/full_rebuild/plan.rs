@@ -54,6 +54,7 @@ impl FullRebuild {
     /// Its plan, with the seed and the shards of `usual`.
     pub(crate) fn plan(self, usual: &Plan) -> Plan {
         let mut tunables = Tunables::USUAL;
+        tunables.group_replicas = 3;
         tunables.limits.extent_bytes = 1 << 20;
         tunables.paces.journal_segment_pages = JOURNAL_SEGMENT_PAGES;
         Plan {

@@ -76,6 +76,7 @@ async fn exchange(
         client,
         identity,
         objects: None,
+        whole_list: Arc::default(),
         backup_jobs: BackupJobs::new(env.clone(), own),
         env,
     })

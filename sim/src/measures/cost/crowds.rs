@@ -339,7 +339,7 @@ impl Crowd {
         // Changes of one table of records, or of one disk, would only get in each other's way.
         let is_serial = matches!(
             workload,
-            Workload::Tokens | Workload::Keys | Workload::Snapshots
+            Workload::Tenants | Workload::Tokens | Workload::Keys | Workload::Snapshots
         );
         let adding =
             (stream::iter(added).map(add)).buffer_unordered(if is_serial { 1 } else { DEPTH });

@@ -25,6 +25,8 @@ const NODES: u16 = 3;
 const SETTLE: Duration = Duration::from_secs(30);
 /// Idle nodes are counted for so long.
 const IDLE: Duration = Duration::from_secs(10);
+/// The same beside a crowd: the period of the slowest work that reads all of it.
+const LONG_IDLE: Duration = Duration::from_secs(60);
 /// So many of the polls that took longest are candidates for the one with the most instructions.
 const CANDIDATES: usize = 40;
 /// The counts that are compared beside two crowds: their names beside each, and how much of them is noise.
@@ -119,7 +121,7 @@ pub fn compare(
             bed.world.sleep(2 * SETTLE).await;
             let operate = crowd.operate(&bed, operations);
             rows.push(
-                window(&bed, (operations, SETTLE, Polls::Counted), operate)
+                window(&bed, (operations, LONG_IDLE, Polls::Counted), operate)
                     .await?
                     .row(),
             );
@@ -172,6 +174,12 @@ async fn window<T>(
     meter::open(polls);
     let client = work.await?;
     bed.world.sleep(SETTLE).await;
+    if idle_time == LONG_IDLE {
+        // A whole number of periods, so that periodic work cancels out.
+        let period_ns = LONG_IDLE.as_secs() * 1_000_000_000;
+        let past_ns = (bed.world.now_ns() - began_ns) % period_ns;
+        (bed.world.sleep(Duration::from_nanos(period_ns - past_ns))).await;
+    }
     let (busy, times) = meter::close(BUSY_LABEL);
     drop(client);
     Ok(Cost {
