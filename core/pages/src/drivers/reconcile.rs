@@ -35,6 +35,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const ROOT_RETRY: Duration = Duration::from_secs(2);
 /// Between two walks over a settled shard that only clients change.
 const SETTLED_PAUSE: Duration = Duration::from_secs(10);
+/// A new placement waits so long for each disk of the shard, since a walk costs as many. It follows the
+/// rules already, unless the root was silent.
+const PLACEMENT_PAUSE_PER_DISK: Duration = Duration::from_millis(30);
 /// Commands of one proposal. Each PLACE lists up to 512 blobs for a member, and clients' commits
 /// wait behind the entry.
 const PROPOSAL_COMMANDS: usize = 8;
@@ -50,7 +53,6 @@ struct Inputs {
     cluster: Arc<Cluster>,
     /// The state's index at which the policies were listed, and the revision of the settings.
     rules: (u64, u64),
-    placements: u64,
     stuck_fills: BTreeSet<Fill>,
 }
 
@@ -58,6 +60,8 @@ struct Inputs {
 struct Walked {
     inputs: Inputs,
     applied: u64,
+    /// The placements that clients had caused, and how long a further one waits for a walk.
+    placements: (u64, Duration),
     at: Instant,
     is_unsettled: bool,
     /// When containers may have become hot or cold.
@@ -276,7 +280,6 @@ impl Reconciler {
         Inputs {
             cluster: Arc::new(cluster),
             rules: (policies.state_index, view.state.settings.revision),
-            placements: self.desk.placements(),
             stuck_fills: self.stuck_fills.at(self.drivers.env.now()),
         }
     }
@@ -288,7 +291,9 @@ impl Reconciler {
         self.walked.as_ref().is_none_or(|last| {
             let now = self.drivers.env.now();
             let is_time = now.since(last.at) >= SETTLED_PAUSE;
+            let (placements, pause) = last.placements;
             last.inputs != inputs
+                || placements != self.desk.placements() && (is_time || now.since(last.at) >= pause)
                 || last.tiers_due_at.is_some_and(|due_at| now >= due_at)
                 || last.claims_due_at.is_some_and(|due_at| now >= due_at)
                 || last.applied != self.replica.applied_index() && (last.is_unsettled || is_time)
@@ -360,7 +365,7 @@ impl Reconciler {
     /// One pass over the containers; `None` if the state cannot be read, or not linearizably.
     async fn walk(&mut self, view: &ClusterView, is_reporting: bool) -> Option<Walk> {
         let policies = self.drivers.service.policies().get();
-        let inputs = self.inputs(view, &policies);
+        let (inputs, placements) = (self.inputs(view, &policies), self.desk.placements());
         if is_reporting {
             self.catch_up().await?;
         }
@@ -376,8 +381,10 @@ impl Reconciler {
         }
         let now = self.drivers.env.now();
         self.stuck_fills.observe(now, &walk.fills);
+        let disks = u32::try_from(walk.disks.len()).unwrap_or(u32::MAX);
         self.walked = Some(Walked {
             inputs,
+            placements: (placements, PLACEMENT_PAUSE_PER_DISK * disks),
             applied,
             at: now,
             tiers_due_at: walk.tiering.is_watching.then(|| now + tiers.period()),

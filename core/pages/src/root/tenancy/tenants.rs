@@ -110,7 +110,8 @@ fn check_new(view: &dyn View, name: &str) -> Result<(), Stop> {
         let message = format!("a tenant called {name:?} exists");
         return Err(refusal(RefusalKind::EXISTS, message));
     }
-    if tables::rows(view, &keys::kind(keys::TENANT_NAME))?.len() >= TENANTS_MAX {
+    let may_be_full = newest(view)?.0 as usize >= TENANTS_MAX;
+    if may_be_full && tables::rows(view, &keys::kind(keys::TENANT_NAME))?.len() >= TENANTS_MAX {
         let message = format!("a cluster has at most {TENANTS_MAX} tenants: delete some");
         return Err(refusal(RefusalKind::QUOTA_EXCEEDED, message));
     }
