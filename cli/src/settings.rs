@@ -366,7 +366,7 @@ mod tests {
     #[test]
     fn a_refusal_says_what_is_allowed() {
         for (key, value, text) in [
-            ("rebuild", "1s", "rebuild-after, background-rate"),
+            ("rebuild", "1s", "rebuild-after, rebuild-fill-limit"),
             ("rebuild-after", "0s", "between 1 second and 30 days"),
             ("rebuild-after", "31d", "between 1 second and 30 days"),
             ("rebuild-after", "10", "such as 30s"),

@@ -80,6 +80,7 @@ fn each_disk_has_a_health_and_copies_that_move_do_not_degrade_it() {
         "name": "db", "id": 7, "health": "ok", "under_replicated_bytes": 0, "misplaced_bytes": 9,
         "unavailable_bytes": 0, "stalled_containers": 0, "blocked_containers": 0,
         "blocked_reason": null, "in_flight_bytes": 0, "lost_bytes": 0, "corrupt_bytes": 0,
+        "waiting_for_room_bytes": 0,
     }]);
     assert_eq!(to_value(moving.disk_health).unwrap(), expected);
     let first = &moving.nodes[0];

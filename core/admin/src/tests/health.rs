@@ -203,7 +203,8 @@ fn the_outlook_tells_what_fits_and_for_how_long() {
         [2, 3, 4].map(|nodes| of(nodes, 0).outlook.lacks_only_spare_node),
         [false, true, false]
     );
-    assert_eq!([of(4, 90), of(4, 93)].map(facts), [(40, true), (36, false)]);
+    // Three nodes take the fourth one's copies only up to 90 %.
+    assert_eq!([of(4, 81), of(4, 84)].map(facts), [(52, true), (48, false)]);
 
     let mut status = of(3, 30);
     let at = |day: u64, used_gib: u64| {

@@ -93,11 +93,18 @@ impl Cluster {
     fn group(&self, body: GroupBody) -> GroupReply {
         let current = self.with(|world| world.placement.clone());
         let reply = match body {
-            GroupBody::Root(RootRequest::Query(RootQuery::Entries { name: None })) => {
+            GroupBody::Root(RootRequest::Query(RootQuery::Tenancy(
+                hedgerow_protocol::TenancyQuery::DiskById(_),
+            ))) => {
                 let mut listed = self.other.with(|state| state.history.entries());
                 listed.entries[0].record.policy = self.with(|world| world.policy.clone());
                 self.with(|world| world.policy_queries += 1);
-                return GroupReply::Root(RootReply::Answer(RootAnswer::Entries(listed)));
+                let page = hedgerow_protocol::TenancyAnswer::Page {
+                    entries: listed,
+                    total: 1,
+                    has_more: false,
+                };
+                return GroupReply::Root(RootReply::Answer(RootAnswer::Tenancy(page)));
             }
             GroupBody::Root(request) => return GroupReply::Root(self.other.root(request)),
             GroupBody::Shard(ShardRequest::Propose(all)) => {

@@ -72,12 +72,27 @@ async fn a_controller_without_room_for_an_io_queue_is_refused() {
     for _ in 0..32 {
         wires.push(stage.wire().await);
     }
-    let names = (&*stage.nqn, super::HOST);
-    let answer = wires[0].connect(names, (0, 0xffff), 0).await;
-    assert_eq!(answer.status, Status::CONNECT_BUSY);
-    assert_eq!(stage.disk.device.state().sessions, 0);
+    for (number, wire) in wires.iter_mut().enumerate() {
+        let host = format!("{}{number}", super::HOST);
+        let answer = wire.connect((&stage.nqn, &host), (0, 0xffff), 0).await;
+        let expected = [Status::SUCCESS, Status::CONNECT_BUSY][usize::from(number == 31)];
+        assert_eq!(answer.status, expected, "{number}");
+    }
+    assert_eq!(stage.disk.device.state().sessions, 31);
 
     wires.truncate(29);
     stage.sleep_ms(100).await;
+    assert_eq!(stage.host().await.write(0, 1).await, Status::SUCCESS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_connections_keep_no_host_out() {
+    let stage = Stage::within(SMALL_MEMORY).await;
+    let (mut first, mut silent) = (stage.host().await, Vec::new());
+    for _ in 0..100 {
+        silent.push(stage.wire().await);
+    }
+    assert_eq!(first.write(0, 1).await, Status::SUCCESS);
+    drop(first);
     assert_eq!(stage.host().await.write(0, 1).await, Status::SUCCESS);
 }

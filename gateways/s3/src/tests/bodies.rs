@@ -228,6 +228,8 @@ async fn a_huge_chunk_or_file_reaches_the_store_before_it_ends() {
         .header("x-amz-decoded-content-length", "4000000000")
         .pieces(in_pieces(format!("ee6b2800\r\n{data}").as_bytes(), 1 << 16));
     chunk.gets("400 IncompleteBody").await;
+    // Each piece is written by a task.
+    tokio::task::yield_now().await;
     assert_eq!(s3.store.state().staged, 1 << 20);
     let file = form_body(&[("key", "k")], &data);
     let unfinished = in_pieces(&file.as_bytes()[..data.len()], 1 << 16);
@@ -235,6 +237,7 @@ async fn a_huge_chunk_or_file_reaches_the_store_before_it_ends() {
         .pieces(unfinished)
         .gets("400 MalformedPOSTRequest")
         .await;
+    tokio::task::yield_now().await;
     assert_eq!(s3.store.state().staged, 2 << 20);
     assert_eq!(s3.keys(), [""; 0]);
 }

@@ -162,7 +162,7 @@ async fn clients_reach_only_the_services_that_are_open_to_them() {
 #[tokio::test(start_paused = true)]
 async fn connections_without_a_certificate_are_limited_and_leave_room_for_nodes() {
     let (cluster, authority) = (Cluster::new(), Authority::new());
-    cluster.secured(&authority.node(1), 1).await;
+    let one = cluster.secured(&authority.node(1), 1).await;
     let (tool, to) = (cluster.tool(&authority.pinned()), peer(1));
     let large = tool.call(&to, DOOR, Message::new(vec![0; 100_000], ""), SECOND);
     assert_eq!(large.await, Err(CallError::TooLarge { limit: 64 << 10 }));
@@ -171,8 +171,28 @@ async fn connections_without_a_certificate_are_limited_and_leave_room_for_nodes(
             .await
             .unwrap();
     }
+    // An idle one gives way.
     let late = cluster.tool(&authority.pinned());
-    assert_refused(ask(&late, 1, DOOR).await, "too many connections");
+    assert_eq!(ask(&late, 1, DOOR).await.unwrap(), "Anonymous");
+    let guarded = ServiceId(77);
+    one.serve(guarded, Arc::new(Guarded(one.env().clone())));
+    let tools = Vec::from_iter((0..33).map(|_| cluster.tool(&authority.pinned())));
+    let answers =
+        futures_util::future::join_all(tools.iter().zip(0..).map(async |(tool, turn)| {
+            one.env().sleep(SECOND / 100 * turn).await;
+            let call = tool.call(&to, guarded, Message::new("y", ""), 2 * SECOND);
+            call.await.unwrap_err().to_string()
+        }))
+        .await;
+    assert!(
+        answers[..32].iter().all(|it| it.contains("wrong secret")),
+        "{answers:?}"
+    );
+    assert!(
+        answers[32].contains("too many connections"),
+        "{}",
+        answers[32]
+    );
     let two = cluster.secured(&authority.node(2), 2).await;
     assert_eq!(ask(&two, 1, DOOR).await.unwrap(), "serial 2");
 }

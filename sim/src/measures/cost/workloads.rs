@@ -115,6 +115,7 @@ impl Workload {
             Self::LoneWrite => 1_024,
             Self::SmallWrite | Self::MergedWrite | Self::SmallRead => 4_096,
             Self::CreateFile => 512,
+            Self::Tokens | Self::Keys => 320,
             _ if self.has_crowd() => 32,
             _ => DISK_BYTES / LARGE_BYTES,
         }

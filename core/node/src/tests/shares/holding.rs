@@ -122,15 +122,19 @@ async fn a_clean_stop_releases_a_share_and_a_lost_attachment_is_made_again() {
 async fn a_full_node_passes_a_share_on_and_does_not_take_it_back() {
     use hedgerow_namespace::files::Route;
     hedgerow_env::Knob::HeldDisks.set(Some(1));
-    let (cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
-    let admin = n1.admin();
+    let (mut cluster, mut nodes) = (Cluster::empty(), Vec::new());
+    for number in 1..=3 {
+        cluster.nfs = Some(crate::NfsConfig::new(format!("n{number}:2049")));
+        nodes.push(cluster.add(number).await);
+    }
+    let (n1, admin) = (&nodes[0], nodes[0].admin());
     let (_, second) = (
         create(&admin, "first").await,
         create(&admin, "second").await,
     );
-    let first = Mount::of(&n1, "first").await;
+    let first = Mount::of(n1, "first").await;
     let _in_use = first.files().await.unwrap().keep_attached();
-    let mount = Mount::of(&n1, &second.name).await;
+    let mount = Mount::of(n1, &second.name).await;
     for _ in 0..4 {
         let route = mount.service.route(mount.root.share).await.unwrap();
         assert!(matches!(route, Route::Away(_)));

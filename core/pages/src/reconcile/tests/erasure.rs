@@ -171,7 +171,7 @@ fn coded_data_becomes_copies_only_where_they_fit() {
             .unwrap()
             .obstacle
             .unwrap()
-            .contains("90 %")
+            .contains("rebuild-fill-limit")
     );
 }
 
