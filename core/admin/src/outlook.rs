@@ -189,7 +189,9 @@ impl ClusterStatus {
         let most = replication_factors
             .last()
             .unwrap_or(&policy.replication_factor);
+        let mut disks = self.disk_health.iter().flatten().map(|it| &it.copies);
         let lacks_only_spare_node = replication_factors.first() != Some(&1)
+            && disks.all(|it| it.under_replicated_bytes <= it.in_flight_bytes)
             && sizes.len() == usize::from(widest.map_or(0, Scheme::width).max(*most))
             && sizes.len() >= SURVIVING_NODES_MIN;
         let obstacle = rebuild_obstacle(

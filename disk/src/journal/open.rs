@@ -20,7 +20,7 @@ use super::{
     DamagedRange, Journal, JournalConfig, Position, RecoveredRecord, Shared, Stopped,
     create_segment, driver, rewrite,
 };
-use crate::codec::narrow;
+use crate::codec::{narrow, wide};
 use crate::descriptors;
 use crate::read_around::Around;
 
@@ -88,9 +88,25 @@ impl Opening {
         for number in numbers {
             let path = segment_path(directory, number);
             let file = descriptors::open(env, &path, OpenMode::Existing).await?;
-            let around = Around::alone(&*file);
-            let (bytes, unread) = around.read_telling(0, narrow(config.segment_bytes)).await?;
-            scanner.segment(number, &bytes, &unread);
+            // No record is in memory yet, so their room is free for reading.
+            let (size, part_bytes) = (
+                config.segment_bytes,
+                wide(config.memory_bytes).max(wide(crate::PAGE_BYTES)),
+            );
+            let mut needed = 0..0;
+            loop {
+                let (start, end) = (
+                    needed.start,
+                    needed.end.max(needed.start + part_bytes).min(size),
+                );
+                let reading = Around::alone(&*file).read_telling(start, narrow(end - start));
+                let (bytes, unread) = reading.await?;
+                let is_last = end == size || wide(bytes.len()) < end - start;
+                needed = scanner.part((number, start), (&bytes, &unread), is_last);
+                if is_last {
+                    break;
+                }
+            }
             files.insert(number, file);
         }
         Ok(Self {

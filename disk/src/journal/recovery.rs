@@ -21,7 +21,8 @@ use hedgerow_env::mutants::{Mutant, active};
 
 use super::core::Live;
 use super::format::{
-    DecodedFrame, DecodedRecord, claimed_end, decode_copies, decode_frame, in_memory, record_bytes,
+    DecodedFrame, DecodedRecord, claimed_bytes, claimed_end, decode_copies, decode_frame,
+    in_memory, record_bytes,
 };
 use super::record::{Class, DamagedRange, HeaderCopy, Position, Record, RecoveredRecord};
 use crate::codec::{narrow, wide};
@@ -78,16 +79,34 @@ impl Scanner {
         }
     }
 
-    /// Takes every frame out of the bytes of segment `number`, of which the device could not read what is `unread`.
-    pub(super) fn segment(&mut self, number: u64, bytes: &Bytes, unread: &[Range<u64>]) {
-        let base = number * self.segment_bytes;
+    /// Takes the frames out of `bytes`, which lie at `start` of segment `number`. The device could not
+    /// read the ranges `unread` of the segment. Unless the bytes are its `last`, it returns what of the
+    /// segment it needs next, at least.
+    pub(super) fn part(
+        &mut self,
+        (number, start): (u64, u64),
+        (bytes, unread): (&Bytes, &[Range<u64>]),
+        is_last: bool,
+    ) -> Range<u64> {
+        let segment = number * self.segment_bytes;
+        let base = segment + start;
+        // The part before may have reached into this one.
+        self.unread.retain_mut(|range| {
+            range.end = range.end.min(base);
+            !range.is_empty()
+        });
         let unread = unread.iter();
         self.unread
-            .extend(unread.map(|range| base + range.start..base + range.end));
+            .extend(unread.map(|range| segment + range.start..segment + range.end));
         let step = narrow(u64::from(self.alignment));
         let mut offset = 0;
         while offset + step <= bytes.len() {
             let position = base + wide(offset);
+            let claimed = claimed_bytes(&bytes[offset..], position, self.alignment);
+            if let Some(claimed) = claimed.filter(|it| !is_last && *it > wide(bytes.len() - offset))
+            {
+                return position - segment..position - segment + claimed;
+            }
             let frame = decode_frame(self.store, bytes, offset, position, self.alignment);
             if !frame.as_ref().is_some_and(DecodedFrame::intact) {
                 self.note_half_read(&bytes[offset..], position);
@@ -104,6 +123,8 @@ impl Scanner {
             };
             self.frames.push(detached(frame));
         }
+        let next = start + wide(offset);
+        next..next + wide(step)
     }
 
     /// The `bytes` at `position` are no whole frame, which may be for what cannot be read behind.

@@ -17,6 +17,8 @@ use crate::limits::{CONNECTIONS_MAX, LIMITED_CONNECTIONS_SHARE, REQUEST_STATE_BY
 /// What each source may hold of the node's memory for streams.
 pub(crate) struct Budget {
     sources: Shares<IpAddr>,
+    /// The same for documents.
+    document_sources: Shares<IpAddr>,
     /// A permit for each request under a speed limit.
     limited: Arc<Semaphore>,
     limited_buckets: Shares<VirtualDiskId>,
@@ -25,6 +27,8 @@ pub(crate) struct Budget {
     /// That one need not queue behind the transfers of slower buckets.
     first_of_bucket: Shares<VirtualDiskId>,
     first_bytes: ByteShare,
+    /// The bytes of each bucket's requests, in both of those.
+    bucket_bytes: Shares<VirtualDiskId>,
 }
 
 /// A semaphore for each key, while somebody uses it.
@@ -82,11 +86,13 @@ pub(crate) enum Need {
     Brief(u64),
     /// So many for as long as a large body is moving.
     Stream(u64),
+    /// So many for a document and the work that it asks for. Streams do not queue behind those.
+    Document(u64),
 }
 
 impl Need {
     pub(crate) const fn bytes(self) -> u64 {
-        let (Self::Brief(bytes) | Self::Stream(bytes)) = self;
+        let (Self::Brief(bytes) | Self::Stream(bytes) | Self::Document(bytes)) = self;
         bytes
     }
 }
@@ -111,7 +117,9 @@ pub(crate) struct Accounts {
     pub(crate) brief: Account,
     streams: Account,
     limited: Account,
+    documents: Account,
     source: Arc<Semaphore>,
+    document_source: Arc<Semaphore>,
     source_bytes: usize,
 }
 
@@ -121,11 +129,13 @@ impl Budget {
         let source_bytes = source_bytes.unwrap_or(usize::MAX);
         let limited = memory.connections_max().min(CONNECTIONS_MAX) / LIMITED_CONNECTIONS_SHARE;
         Self {
+            document_sources: Shares::new(source_bytes.min(Semaphore::MAX_PERMITS)),
             sources: Shares::new(source_bytes.min(Semaphore::MAX_PERMITS)),
             limited: Arc::new(Semaphore::new(limited)),
             limited_buckets: Shares::new(limited - limited / 4),
             limited_bytes: ByteShare::new(memory.streams_bytes_max() / 8 * 3),
             first_of_bucket: Shares::new(1),
+            bucket_bytes: Shares::new((source_bytes / 3).min(Semaphore::MAX_PERMITS)),
             first_bytes: ByteShare::new(memory.streams_bytes_max() / 4),
         }
     }
@@ -144,13 +154,18 @@ impl Budget {
         bytes: u64,
     ) -> Reservation {
         let bytes = bytes + REQUEST_STATE_BYTES;
+        let own = u32::try_from(bytes.min(self.bucket_bytes.permits as u64));
+        let own =
+            (self.bucket_bytes.of(bucket)).acquire_many_owned(own.expect("it holds some MiB"));
+        let own = own.await.expect("it is never closed");
         let in_turn = async { vec![self.limited_bytes.take(bytes).await] };
         let as_first = async {
             let first = self.first_of_bucket.of(bucket).acquire_owned().await;
             let first = first.expect("it is never closed");
             vec![first, self.first_bytes.take(bytes).await]
         };
-        let shares = select(pin!(in_turn), pin!(as_first)).await.factor_first().0;
+        let mut shares = select(pin!(in_turn), pin!(as_first)).await.factor_first().0;
+        shares.push(own);
         let grant = accounts.limited.take(bytes).await;
         Reservation { grant, shares }
     }
@@ -162,7 +177,9 @@ impl Budget {
             brief: account.in_group(&format!("/{source}")),
             streams: account.for_streams(),
             limited: account.for_limited_streams(),
+            documents: account.in_group("//documents"),
             source: self.sources.of(source),
+            document_source: self.document_sources.of(source),
             source_bytes: self.sources.permits,
         }
     }
@@ -171,23 +188,22 @@ impl Budget {
 impl Accounts {
     /// Waits, in order of arrival, until there is room.
     pub(crate) async fn reserve(&self, need: Need) -> Reservation {
-        let (account, bytes, of_source) = match need {
-            Need::Brief(bytes) => (&self.brief, bytes, None),
-            Need::Stream(bytes) => {
-                // A request that is larger than the source's share takes all of it.
-                let permits = u32::try_from(bytes.min(self.source_bytes as u64));
-                let permits = permits.expect("a stream holds some MiB");
-                let permit = Arc::clone(&self.source).acquire_many_owned(permits).await;
-                (
-                    &self.streams,
-                    bytes,
-                    Some(permit.expect("it is never closed")),
-                )
-            }
+        let (account, source) = match need {
+            Need::Brief(_) => (&self.brief, None),
+            Need::Document(_) => (&self.documents, Some(&self.document_source)),
+            Need::Stream(_) => (&self.streams, Some(&self.source)),
         };
+        let (bytes, mut shares) = (need.bytes(), Vec::new());
+        if let Some(source) = source {
+            // A request that is larger than the source's share takes all of it.
+            let permits = u32::try_from(bytes.min(self.source_bytes as u64));
+            let permits = permits.expect("a request holds some MiB");
+            let permit = Arc::clone(source).acquire_many_owned(permits).await;
+            shares.push(permit.expect("it is never closed"));
+        }
         Reservation {
             grant: account.take(bytes + REQUEST_STATE_BYTES).await,
-            shares: of_source.into_iter().collect(),
+            shares,
         }
     }
 }
@@ -210,7 +226,7 @@ mod tests {
             std::iter::from_fn(|| take().now_or_never()).collect()
         };
         let held = [1, 2, 3].map(take_all);
-        assert_eq!(held.each_ref().map(Vec::len), [12, 1, 1]);
+        assert_eq!(held.each_ref().map(Vec::len), [7, 5, 1]);
         let disk = memory.account();
         disk.set_limited(true);
         assert!(disk.try_take(8 << 20).is_some());
@@ -245,6 +261,22 @@ mod tests {
         assert!(other.reserve(need).now_or_never().is_some());
         drop(held);
         assert_eq!(memory.usage().used_bytes, 0);
+    }
+
+    #[tokio::test]
+    async fn a_download_does_not_queue_behind_bulk_deletions() {
+        let env = MemoryNetwork::new(1).env();
+        let (memory, need) = (env.client_memory(), Need::Document(4 << 20));
+        let accounts = Budget::new(memory).accounts(&memory.account(), IpAddr::from([10, 0, 0, 1]));
+        let _held = Vec::from_iter(std::iter::from_fn(|| accounts.reserve(need).now_or_never()));
+        let mut waiting = pin!(accounts.reserve(need));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert!(
+            accounts
+                .reserve(Need::Stream(2 << 20))
+                .now_or_never()
+                .is_some()
+        );
     }
 
     #[tokio::test]

@@ -145,7 +145,10 @@ impl Exchange {
             slot.prove();
         }
         // The rest of the body is not awaited, so the client must not reuse the connection.
-        if !self.received.is_complete.load(Relaxed) || self.has_costly_buffer() {
+        if !self.received.is_complete.load(Relaxed)
+            || self.has_costly_buffer()
+            || self.server.connections.is_crowded()
+        {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(header::CONNECTION, close);
         }
@@ -277,7 +280,7 @@ fn need_of(request: &Request<Body>, handler: &dyn Handler) -> Need {
         length @ ..=SMALL_BODY_BYTES => Need::Brief(length + working(length)),
         length if handler.may_buffer_body(request) => {
             let length = length.min(DOCUMENT_BYTES);
-            Need::Stream(length + working(length))
+            Need::Document(length + working(length))
         }
         length => Need::Stream(length.min(UPLOAD_BYTES)),
     }

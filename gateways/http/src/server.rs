@@ -39,6 +39,7 @@ pub(crate) struct Shared {
     pub(crate) tls: Option<TlsAcceptor>,
     pub(crate) handler: Arc<dyn Handler>,
     pub(crate) budget: Budget,
+    pub(crate) connections: Connections,
     pub(crate) metrics: Metrics,
     pub(crate) drain: OnceLock<Drain>,
     pub(crate) stopping: Flag,
@@ -67,7 +68,12 @@ impl Server {
         Box::pin(async move {
             let listening = env.network().listen(&config.listen, StreamKind::Client);
             let listener = listening.await?;
+            let limits = GateLimits {
+                connections: CONNECTIONS_MAX,
+                from_one_address: SOURCE_CONNECTIONS_MAX,
+            };
             let shared = Arc::new(Shared {
+                connections: Connections::new(env.client_memory(), limits),
                 env: env.clone(),
                 protocol: config.protocol,
                 tls: config.tls.map(TlsAcceptor::from),
@@ -151,15 +157,10 @@ impl Drop for Server {
 }
 
 async fn accept_all(shared: Arc<Shared>, mut listener: Box<dyn Listener>, serving: Serving) {
-    let limits = GateLimits {
-        connections: CONNECTIONS_MAX,
-        from_one_address: SOURCE_CONNECTIONS_MAX,
-    };
-    let connections = Connections::new(shared.env.client_memory(), limits);
     loop {
         let stream = accept::next_stream(&shared.env, shared.protocol, &mut *listener).await;
         let source = Source::of(&stream).network();
-        let admission = connections.admit(source);
+        let admission = shared.connections.admit(source);
         if admission.as_ref().is_none_or(|it| it.is_refused) {
             shared.metrics.limited("connections");
         }

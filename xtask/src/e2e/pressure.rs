@@ -1,5 +1,6 @@
 //! One client's silent connections, speed limit or bulk deletions hurt no other client of a small node.
 
+use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
@@ -39,6 +40,7 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     step("hosts log in beside silent connections", || {
         beside_silence(&cluster)
     })?;
+    step("and beside idle ones", || beside_idleness(&cluster))?;
     step("a speed limit slows its bucket alone", || {
         beside_limit(&cluster, &object)
     })?;
@@ -72,6 +74,27 @@ fn beside_silence(cluster: &Cluster) -> anyhow::Result<()> {
             expected(Command::new("qemu-io").args(["-f", "raw", "-c", "read 0 4k", &url]))?;
         }
         expected(curl(cluster, "/other/object")?.args(["--retry", "0", "--head"]))?;
+    }
+    Ok(())
+}
+
+/// Each connection has had a request admitted, and its client would keep it.
+fn beside_idleness(cluster: &Cluster) -> anyhow::Result<()> {
+    let mut idle = Vec::new();
+    let policy = json!({"Version": "2012-10-17", "Statement": [{"Effect": "Allow",
+        "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::other/*"}]});
+    let mut put = curl(cluster, "/other?policy=")?;
+    put.args(["--header", "content-type: application/json"]);
+    expected(put.args(["--request", "PUT", "--data", &policy.to_string()]))?;
+    for number in 0..SILENT_CONNECTIONS {
+        let mut stream = TcpStream::connect(cluster.nodes[0].endpoint(S3))?;
+        stream.set_read_timeout(Some(CLIENT_TIMEOUT))?;
+        stream.write_all(b"HEAD /other/object HTTP/1.1\r\nhost: localhost\r\n\r\n")?;
+        let mut status = [0; 12];
+        stream.read_exact(&mut status)?;
+        let status = String::from_utf8_lossy(&status);
+        ensure!(status == "HTTP/1.1 200", "connection {number}: {status}");
+        idle.push(stream);
     }
     Ok(())
 }

@@ -223,3 +223,10 @@ fn the_outlook_has_each_scheme_that_fits_and_counts_fragments_for_a_rebuild() {
     );
     assert!(coded.lacks_only_spare_node);
 }
+
+#[test]
+fn a_lost_node_is_called_harmless_only_while_all_copies_exist() {
+    assert!(status(|_| {}).outlook.lacks_only_spare_node);
+    let short = status(|report| report.replication.disks[0].under_replicated_bytes = 4096);
+    assert!(!short.outlook.lacks_only_spare_node);
+}

@@ -26,6 +26,9 @@ const MEMORY_SHARE: u16 = 32;
 /// A round of background work reads some MiB of rows. A node runs one for so much of its memory.
 const MEMORY_BYTES_PER_ROUND: usize = 128 << 20;
 
+/// Listings read so many pages at once for each round that the node affords.
+const SCANS_PER_ROUND: usize = 4;
+
 /// The memory that the caches of a node's held buckets share, and that of their background work.
 /// Clones share it.
 #[derive(Clone)]
@@ -36,6 +39,8 @@ struct Totals {
     bytes: AtomicUsize,
     caches: AtomicUsize,
     rounds: Arc<Semaphore>,
+    scans: Arc<Semaphore>,
+    scans_max: usize,
 }
 
 impl HeadCaches {
@@ -53,10 +58,23 @@ impl HeadCaches {
         Arc::clone(&self.0.rounds)
     }
 
+    /// A permit for each page that listings may be reading. Each takes up to 1 MiB here, and in the
+    /// shard's leader, before it is counted.
+    pub(super) fn scans(&self) -> Arc<Semaphore> {
+        Arc::clone(&self.0.scans)
+    }
+
+    pub(super) fn scans_max(&self) -> usize {
+        self.0.scans_max
+    }
+
     fn within(bytes_max: usize) -> Self {
         let rounds = bytes_max / (MEMORY_BYTES_PER_ROUND / usize::from(MEMORY_SHARE));
+        let scans_max = SCANS_PER_ROUND * rounds.max(2);
         Self(Arc::new(Totals {
             rounds: Arc::new(Semaphore::new(rounds.clamp(2, 64))),
+            scans: Arc::new(Semaphore::new(scans_max)),
+            scans_max,
             bytes_max,
             bytes: AtomicUsize::new(0),
             caches: AtomicUsize::new(0),

@@ -200,6 +200,8 @@ impl Holder {
                 limit,
             };
             reads.push(async move {
+                let _own_turn = self.own_scans.acquire().await;
+                let _turn = self.scans.acquire().await;
                 let page = self.scan(partition, scan).await?;
                 let bytes: usize = page.rows.iter().map(|it| it.0.len() + it.1.len()).sum();
                 let (expansion, free) = &mut *memory.lock().expect("no panic under this lock");

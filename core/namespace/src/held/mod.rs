@@ -119,6 +119,9 @@ struct Holder {
     configuring: Mutex<()>,
     /// Of all buckets of the node: see [`Holder::round`].
     rounds: Arc<tokio::sync::Semaphore>,
+    scans: Arc<tokio::sync::Semaphore>,
+    /// Leaves half of those to other buckets, since the shard of this one may be down.
+    own_scans: tokio::sync::Semaphore,
 }
 
 type Served = Result<(ObjectReply, Bytes), ObjectError>;
@@ -203,6 +206,8 @@ impl HeldBucket {
             claiming: Mutex::new(()),
             configuring: Mutex::new(()),
             rounds: caches.rounds(),
+            scans: caches.scans(),
+            own_scans: tokio::sync::Semaphore::new(caches.scans_max() / 2),
         });
         holder.env.spawn("bucket", Arc::clone(&holder).run());
         Self(holder)

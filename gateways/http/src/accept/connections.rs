@@ -25,6 +25,7 @@ pub struct Admission {
 /// The open connections of one server.
 pub struct Connections {
     memory: ClientMemory,
+    connections_max: usize,
     served: Gate,
     refused: Gate,
 }
@@ -35,9 +36,18 @@ impl Connections {
     pub fn new(memory: &ClientMemory, limits: GateLimits) -> Self {
         Self {
             memory: memory.clone(),
+            connections_max: limits.connections,
             served: memory.gate(limits),
             refused: Gate::new(REFUSALS),
         }
+    }
+
+    /// Whether so many connections keep their places that an idle one should not.
+    #[must_use]
+    pub fn is_crowded(&self) -> bool {
+        let spare = self.memory.connections_max().min(self.connections_max) / 8;
+        let may_be = self.memory.connections() >= 7 * spare as u64;
+        may_be && self.served.room() < spare
     }
 
     /// Counts a new connection from the network `source`. `None` if it is to be closed at once.

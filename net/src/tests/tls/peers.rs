@@ -175,11 +175,11 @@ async fn connections_without_a_certificate_are_limited_and_leave_room_for_nodes(
     let late = cluster.tool(&authority.pinned());
     assert_eq!(ask(&late, 1, DOOR).await.unwrap(), "Anonymous");
     let guarded = ServiceId(77);
-    one.serve(guarded, Arc::new(Guarded(one.env().clone())));
+    one.serve(guarded, Arc::new(Guarded(cluster.env.clone())));
     let tools = Vec::from_iter((0..33).map(|_| cluster.tool(&authority.pinned())));
     let answers =
         futures_util::future::join_all(tools.iter().zip(0..).map(async |(tool, turn)| {
-            one.env().sleep(SECOND / 100 * turn).await;
+            cluster.env.sleep(SECOND / 100 * turn).await;
             let call = tool.call(&to, guarded, Message::new("y", ""), 2 * SECOND);
             call.await.unwrap_err().to_string()
         }))
