@@ -1,6 +1,6 @@
 //! One client's silent connections, speed limit or bulk deletions hurt no other client of a small node.
 
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
@@ -78,7 +78,7 @@ fn beside_silence(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Each connection has had a request admitted, and its client would keep it.
+/// Each connection has had a request admitted, and its client keeps it unless it is told not to.
 fn beside_idleness(cluster: &Cluster) -> anyhow::Result<()> {
     let mut idle = Vec::new();
     let policy = json!({"Version": "2012-10-17", "Statement": [{"Effect": "Allow",
@@ -90,12 +90,15 @@ fn beside_idleness(cluster: &Cluster) -> anyhow::Result<()> {
         let mut stream = TcpStream::connect(cluster.nodes[0].endpoint(S3))?;
         stream.set_read_timeout(Some(CLIENT_TIMEOUT))?;
         stream.write_all(b"HEAD /other/object HTTP/1.1\r\nhost: localhost\r\n\r\n")?;
-        let mut status = [0; 12];
-        stream.read_exact(&mut status)?;
-        let status = String::from_utf8_lossy(&status);
-        ensure!(status == "HTTP/1.1 200", "connection {number}: {status}");
-        idle.push(stream);
+        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        let head = Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n");
+        ensure!(
+            head.starts_with("HTTP/1.1 200"),
+            "connection {number}: {head}"
+        );
+        idle.extend((!head.contains("connection: close")).then_some(stream));
     }
+    ensure!(idle.len() >= 100, "only {} were kept", idle.len());
     Ok(())
 }
 
