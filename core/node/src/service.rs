@@ -104,6 +104,7 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
             | NodeRequest::Replicas
             | NodeRequest::RefusedHosts
             | NodeRequest::Room(_)
+            | NodeRequest::ClientsOf(_)
             | NodeRequest::Recovery(_)
             | NodeRequest::ChangePool { .. }
             | NodeRequest::ChangeExpectedPool { .. }
@@ -175,12 +176,20 @@ impl NodeService {
             NodeRequest::Scrub(action) => self.scrub(action).await,
             NodeRequest::ObjectEndpoints => NodeReply::ObjectEndpoints(self.object_endpoints()),
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
+            NodeRequest::ClientsOf(disks) => self.clients_of(disks),
             NodeRequest::RefusedHosts => self.refused_hosts().await,
             NodeRequest::Room(kind) => NodeReply::Room(self.room(kind)),
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
             NodeRequest::ProbeTarget { target, step } => self.probe(*target, step).await,
             NodeRequest::Recovery(call) => Box::pin(self.recovery(*call)).await,
         }
+    }
+
+    fn clients_of(&self, mut disks: Vec<hedgerow_env::VirtualDiskId>) -> NodeReply {
+        let mut clients = self.running.clients();
+        disks.sort_unstable();
+        clients.retain(|(disk, _)| disks.binary_search(disk).is_ok());
+        NodeReply::Clients(clients)
     }
 
     fn room(&self, kind: HeldKind) -> u32 {

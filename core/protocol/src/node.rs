@@ -127,6 +127,8 @@ pub enum NodeRequest {
     },
     /// How many more of these it can hold. Since protocol version 28.
     Room(HeldKind),
+    /// As [`NodeRequest::Clients`], for these disks. Since protocol version 28.
+    ClientsOf(Vec<VirtualDiskId>),
 }
 
 /// What a node attaches for all nodes' clients.
@@ -143,7 +145,10 @@ impl NodeRequest {
     #[must_use]
     pub const fn since_version(&self) -> u16 {
         match self {
-            Self::RefusedHosts | Self::ChangeExpectedPool { .. } | Self::Room(_) => 28,
+            Self::RefusedHosts
+            | Self::ChangeExpectedPool { .. }
+            | Self::Room(_)
+            | Self::ClientsOf(_) => 28,
             _ => crate::OLDEST_PROTOCOL_VERSION,
         }
     }

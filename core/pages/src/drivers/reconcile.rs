@@ -33,11 +33,13 @@ pub(super) const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two attempts to reach the root, so that its absence does not slow every walk.
 const ROOT_RETRY: Duration = Duration::from_secs(2);
-/// Between two walks over a settled shard that only clients change.
+/// Between two walks over a settled shard that only clients change, at least.
 const SETTLED_PAUSE: Duration = Duration::from_secs(10);
-/// A new placement waits so long for each disk of the shard, since a walk costs as many. It follows the
-/// rules already, unless the root was silent.
-const PLACEMENT_PAUSE_PER_DISK: Duration = Duration::from_millis(30);
+/// What clients change waits so long for each disk of the shard, since a walk costs as many. A new
+/// placement follows the rules already, unless the root was silent.
+const PAUSE_PER_DISK: Duration = Duration::from_millis(30);
+/// It waits no longer than this.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Commands of one proposal. Each PLACE lists up to 512 blobs for a member, and clients' commits
 /// wait behind the entry.
 const PROPOSAL_COMMANDS: usize = 8;
@@ -60,8 +62,10 @@ struct Inputs {
 struct Walked {
     inputs: Inputs,
     applied: u64,
-    /// The placements that clients had caused, and how long a further one waits for a walk.
-    placements: (u64, Duration),
+    /// The placements that clients had caused.
+    placements: u64,
+    /// How long their further changes wait for a walk.
+    pause: Duration,
     at: Instant,
     is_unsettled: bool,
     /// When containers may have become hot or cold.
@@ -290,10 +294,9 @@ impl Reconciler {
         let inputs = self.inputs(&view, &self.drivers.service.policies().get());
         self.walked.as_ref().is_none_or(|last| {
             let now = self.drivers.env.now();
-            let is_time = now.since(last.at) >= SETTLED_PAUSE;
-            let (placements, pause) = last.placements;
+            let is_time = now.since(last.at) >= last.pause.max(SETTLED_PAUSE);
             last.inputs != inputs
-                || placements != self.desk.placements() && (is_time || now.since(last.at) >= pause)
+                || last.placements != self.desk.placements() && now.since(last.at) >= last.pause
                 || last.tiers_due_at.is_some_and(|due_at| now >= due_at)
                 || last.claims_due_at.is_some_and(|due_at| now >= due_at)
                 || last.applied != self.replica.applied_index() && (last.is_unsettled || is_time)
@@ -384,7 +387,8 @@ impl Reconciler {
         let disks = u32::try_from(walk.disks.len()).unwrap_or(u32::MAX);
         self.walked = Some(Walked {
             inputs,
-            placements: (placements, PLACEMENT_PAUSE_PER_DISK * disks),
+            placements,
+            pause: PAUSE_MAX.min(PAUSE_PER_DISK * disks),
             applied,
             at: now,
             tiers_due_at: walk.tiering.is_watching.then(|| now + tiers.period()),

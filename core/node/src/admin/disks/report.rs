@@ -126,7 +126,7 @@ impl Disks {
         let (topology, entries) = (self.cluster.known_topology().await, listed.entries);
         let records = entries.iter().map(|entry| entry.record.clone()).collect();
         let cluster = self.groups.directory().view();
-        let sessions = self.holders.sessions(&topology);
+        let sessions = self.holders.sessions(&topology, ids_of(&entries));
         let (usages, (sessions, conditions), exports, health, mapped) = join5(
             self.usages(records),
             join(sessions, self.surveyor.conditions(&cluster)),
@@ -220,6 +220,10 @@ fn report_chap_node(entry: &DiskEntry, level: u16, nodes: &Topology, fields: &mu
     if let Some(node) = entry.chap_node().filter(|_| level >= LEVEL_SAFE_DEFAULTS) {
         fields.report_chap_node(&name_of(nodes, node));
     }
+}
+
+fn ids_of(entries: &[DiskEntry]) -> Vec<hedgerow_env::VirtualDiskId> {
+    entries.iter().map(|entry| entry.record.disk).collect()
 }
 
 fn exports_request(listed: &DiskEntries) -> NodeRequest {

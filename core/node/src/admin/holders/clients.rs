@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_env::{BoxFuture, Generation, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskEntry, DiskRecord, Liveness, NodeReply, NodeRequest, NodeState, RefusalKind, Roles,
-    Topology,
+    DiskEntry, DiskRecord, LEVEL_SAFE_DEFAULTS, Liveness, NodeReply, NodeRequest, NodeState,
+    RefusalKind, Roles, Topology,
 };
 
 use super::Holders;
@@ -38,17 +38,20 @@ pub(in crate::admin) fn after_release(disk: &DiskRecord) -> Generation {
 }
 
 impl Holders {
-    /// Asks the nodes and not the root, whose lists lag.
-    pub(in crate::admin) async fn sessions(&self, topology: &Topology) -> Sessions {
+    /// Those of `disks`, and perhaps others. Asks the nodes and not the root, whose lists lag.
+    pub(in crate::admin) async fn sessions(
+        &self,
+        topology: &Topology,
+        disks: Vec<VirtualDiskId>,
+    ) -> Sessions {
+        let request = &match self.groups.directory().view().state.feature_level {
+            LEVEL_SAFE_DEFAULTS.. => NodeRequest::ClientsOf(disks),
+            _ => NodeRequest::Clients,
+        };
         let nodes = topology.nodes.iter();
         let asked = nodes
             .filter(|node| node.state != NodeState::Down && node.roles.contains(Roles::PROXY))
-            .map(|node| async move {
-                (
-                    node,
-                    self.cluster.ask_node(node, &NodeRequest::Clients).await,
-                )
-            });
+            .map(|node| async move { (node, self.cluster.ask_node(node, request).await) });
         let mut sessions = Sessions::default();
         for (node, reply) in join_all(asked).await {
             match reply {
@@ -67,7 +70,8 @@ impl Holders {
 
     /// The names of the clients that have a session on `disk`, at the nodes that answer.
     pub(in crate::admin) async fn clients_of(&self, disk: VirtualDiskId) -> Vec<String> {
-        let sessions = self.sessions(&*self.cluster.known_topology().await).await;
+        let topology = self.cluster.known_topology().await;
+        let sessions = self.sessions(&topology, vec![disk]).await;
         let open = sessions.open.into_iter().filter(|open| open.0 == disk);
         open.map(|(_, _, client)| client).collect()
     }
