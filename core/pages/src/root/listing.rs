@@ -179,7 +179,6 @@ impl<'a> Tracked<'a> {
         edit: Option<(&[u8], &[u8])>,
     ) -> Result<(), StateError> {
         match key[0] {
-            keys::DISK_ACCESS if active(Mutant::RuleChangeNotListed) => {}
             keys::NAME | keys::CLIENTS => {
                 let name = key[1..].split(|byte| *byte == 0).next().unwrap_or_default();
                 self.names
@@ -196,6 +195,7 @@ impl<'a> Tracked<'a> {
             keys::NODE | keys::DEDICATED | keys::FEATURE | super::paths::PORTALS_REVISION => {
                 self.changes_all = true
             }
+            _ if active(Mutant::RuleChangeNotListed) => {}
             _ => {
                 let id = Take::new(&key[1..], "key of a disk's row").u64()?;
                 self.ids.insert(VirtualDiskId(id));
