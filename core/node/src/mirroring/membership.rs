@@ -223,8 +223,29 @@ async fn add(
             let refusal = |at: &usize| (*at, AdminError::Refused(kind, text.clone()));
             Ok(Some(positions.iter().map(refusal).collect()))
         }
+        Err(error @ AdminError::Refused(..)) => {
+            abandon_unless_secondary(link, mirror, created).await?;
+            Err(error)
+        }
         Err(error) => Err(error),
     }
+}
+
+/// Deletes new standbys whose mirror has been promoted or deleted meanwhile. A secondary's next run
+/// would take them up, and otherwise they would keep their names from later members.
+async fn abandon_unless_secondary(
+    link: &Link,
+    mirror: &MirrorRecord,
+    created: Vec<(VirtualDiskId, MemberIdentity)>,
+) -> Result<(), AdminError> {
+    let control = &link.driver.control;
+    let role = control.mirror(mirror.id).await?.map(|it| it.role);
+    if !matches!(role, Some(hedgerow_protocol::MirrorRole::Secondary(_))) {
+        for (disk, _) in created {
+            control.delete_unused_standby(disk).await?;
+        }
+    }
+    Ok(())
 }
 
 fn addition(mirror: &MirrorRecord, added: Vec<(VirtualDiskId, MemberIdentity)>) -> MirrorStep {

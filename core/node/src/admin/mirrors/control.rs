@@ -79,8 +79,19 @@ impl MirrorControl for Mirrors {
     }
 
     fn delete_unused_standby(&self, disk: VirtualDiskId) -> Pending<'_, ()> {
-        let command = RootCommand::DeleteDisk { disk };
-        Box::pin(async move { self.cluster.command(command).await.map(drop) })
+        Box::pin(async move {
+            let entry = self.lookup.entries_by_id(disk).await?.entries.pop();
+            let is_unused = entry.is_some_and(|it| {
+                it.options.mirrored().is_none()
+                    && it.record.generation == hedgerow_env::Generation(1)
+            });
+            if is_unused {
+                self.cluster
+                    .command(RootCommand::DeleteDisk { disk })
+                    .await?;
+            }
+            Ok(())
+        })
     }
 
     fn take_new_point<'a>(&'a self, mirror: &'a MirrorRecord, id: PointId) -> Pending<'a, ()> {
