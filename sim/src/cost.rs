@@ -12,7 +12,7 @@ use std::process::{Command, ExitCode, Stdio};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum as _, value_parser};
 use hedgerow_sim::measures::Row;
-use hedgerow_sim::measures::cost::{self, Cost, Instructions, SUPPORTS_CALLGRIND, Workload};
+use hedgerow_sim::measures::cost::{self, Instructions, SUPPORTS_CALLGRIND, Workload};
 use serde_json::{Map, Value};
 
 use crate::out::say;
@@ -149,37 +149,39 @@ impl MeasureCost {
             return Ok((row, None));
         }
         let name = name_of(workload);
-        eprintln!("hedgerow-sim: running {name} under callgrind, which may take minutes");
-        let temporary;
-        let parent = match &self.profile {
-            Some(profile) => profile.as_path(),
-            None => {
-                temporary = tempfile::tempdir()?;
-                temporary.path()
-            }
-        };
-        let directory = parent.join(&name);
-        std::fs::create_dir_all(parent)?;
-        std::fs::create_dir(&directory).with_context(|| directory.display().to_string())?;
-        let counted = under_callgrind(&directory, (seed, &name, operations), &cost)?;
+        let polls = Vec::from_iter(cost.slowest_polls().iter().map(u64::to_string));
+        let arguments = [
+            format!("--seed={seed}"),
+            format!("--operations={operations}"),
+            format!("--marked={}", polls.join(",")),
+        ];
+        let command = ["measure", "cost", &name].map(String::from);
+        let kept = self.profile.as_ref().map(|profile| profile.join(&name));
+        let counted = under_callgrind(kept.as_deref(), command.into_iter().chain(arguments))?;
         row.extend(cost.instruction_row(&counted));
         Ok((row, Some(counted.longest_poll().0.to_owned())))
     }
 }
 
-fn check_valgrind() -> Result<()> {
+pub(crate) fn check_valgrind() -> Result<()> {
     ensure!(SUPPORTS_CALLGRIND, "--instructions works only on x86-64");
     let version = Command::new("valgrind").arg("--version").output();
     version.context("--instructions needs valgrind, which could not be run")?;
     Ok(())
 }
 
-fn under_callgrind(
-    directory: &Path,
-    (seed, workload, operations): (u64, &str, u32),
-    cost: &Cost,
+/// Runs this program with `arguments`. Callgrind's files stay in the new directory `kept`, if there is one.
+pub(crate) fn under_callgrind(
+    kept: Option<&Path>,
+    arguments: impl Iterator<Item = String>,
 ) -> Result<Instructions> {
-    let polls = Vec::from_iter(cost.slowest_polls().iter().map(u64::to_string));
+    eprintln!("hedgerow-sim: running again under callgrind, which may take minutes");
+    let temporary = tempfile::tempdir()?;
+    let directory = kept.unwrap_or(temporary.path());
+    if kept.is_some() {
+        std::fs::create_dir_all(directory.parent().unwrap_or(directory))?;
+        std::fs::create_dir(directory).with_context(|| directory.display().to_string())?;
+    }
     let output = Command::new("valgrind")
         .args([
             "--tool=callgrind",
@@ -188,10 +190,7 @@ fn under_callgrind(
         ])
         .args(["--instr-atstart=no", "--collect-atstart=no"])
         .arg(std::env::current_exe()?)
-        .args(["measure", "cost", workload])
-        .arg(format!("--seed={seed}"))
-        .arg(format!("--operations={operations}"))
-        .arg(format!("--marked={}", polls.join(",")))
+        .args(arguments)
         .current_dir(directory)
         .stdin(Stdio::null())
         .output()?;

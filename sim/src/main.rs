@@ -18,6 +18,7 @@ mod result_file;
 mod scenario_argument;
 mod shrink_command;
 mod signals;
+mod steady;
 mod stopwatch;
 mod sweep;
 mod test;

@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 
 use crate::cost::MeasureCost;
 use crate::out::say;
+use crate::steady::MeasureSteady;
 
 /// Three copies need a spare node, and the links of a world grow with the square of its nodes.
 const NODES: std::ops::RangeInclusive<i64> = 4..=1_000;
@@ -30,6 +31,8 @@ pub(crate) struct Measure {
 enum What {
     /// Allocations, task polls, RPCs, disk calls and bytes, and instructions of one operation
     Cost(MeasureCost),
+    /// Drive bytes, calls and map rows for random writes of 4 KiB to a disk that is full and aged
+    Steady(MeasureSteady),
     /// Rebuild time after the loss of one node, with the same data on each node and 1 MB/s disks
     Rebuild {
         /// The sizes of the clusters
@@ -80,6 +83,9 @@ impl Measure {
         };
         let measured = match &self.what {
             What::Cost(cost) => return cost.run(seed, self.json),
+            What::Steady(steady) => (steady.measure(seed))
+                .map(|row| self.print(&row))
+                .map_err(|error| format!("{error:#}")),
             What::Rebuild { nodes, containers } => {
                 each(nodes, &|nodes| measures::rebuild(seed, nodes, *containers))
             }

@@ -182,7 +182,8 @@ impl Cluster {
     /// whoever uses them. The last `spares` of them are not started yet.
     #[must_use]
     pub fn start_alone(world: &World, plan: &Plan, spares: u16, small_stores: bool) -> Self {
-        let manner = Manner::test(spares, small_stores);
+        let mut manner = Manner::test(spares, small_stores);
+        manner.pool_bytes = plan.aged.map_or(manner.pool_bytes, |aged| aged.pool_bytes);
         Self::start_all(world, plan, manner, None)
     }
 

@@ -34,6 +34,7 @@ pub(super) fn draw(random: &mut Random, plan: &Plan) -> LastDisk {
     ];
     let residences = match plan.flash {
         Flash::Nowhere => [Residence::Hdd; 2],
+        Flash::Everywhere => [Residence::Flash; 2],
         Flash::OddNodes | Flash::DataDisks => [Residence::Hdd, Residence::Flash],
     };
     LastDisk {

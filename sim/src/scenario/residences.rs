@@ -27,6 +27,8 @@ pub enum Flash {
     OddNodes,
     /// All but the first of each node.
     DataDisks,
+    /// All.
+    Everywhere,
 }
 
 impl Flash {
@@ -37,6 +39,7 @@ impl Flash {
             Self::Nowhere => "",
             Self::OddNodes => "nodes with odd numbers have flash\n",
             Self::DataDisks => "all disks but the first of each node are flash\n",
+            Self::Everywhere => "all disks are flash\n",
         }
     }
 }
@@ -49,6 +52,7 @@ impl Plan {
             Flash::Nowhere => false,
             Flash::OddNodes => node.0 % 2 == 1 && self.is_founder(node),
             Flash::DataDisks => disk != DiskIndex(0),
+            Flash::Everywhere => true,
         };
         match is_flash {
             true => Residence::Flash,

@@ -116,7 +116,7 @@ impl NodeEnv {
     ) {
         let content = content.unwrap_or(FAILED);
         let size = u64::try_from(content.len()).expect("a length fits 64 bits");
-        meter::count_disk_call(self.node.index, kind, size);
+        meter::count_disk_call(self.node.index, kind, path, size);
         let checksum = meter::in_kernel(|| xxh3_64(content));
         let figures = [subject, size, checksum ^ path_hash];
         let text = match self.world.trace().records() {

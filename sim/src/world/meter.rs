@@ -35,9 +35,24 @@ pub(crate) struct Counts {
     pub(crate) read_bytes: u64,
     pub(crate) writes: u64,
     pub(crate) written_bytes: u64,
+    /// The same by [`Destination`].
+    pub(crate) written_to: [u64; 4],
     pub(crate) syncs: u64,
     /// The most allocations in one poll, without its blocking jobs.
     pub(crate) poll_allocations_max: u64,
+}
+
+/// Where written bytes go.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Destination {
+    /// Write logs, Raft logs and small blobs.
+    Journal,
+    /// Drains, merges and large writes.
+    Direct,
+    /// What a pool's worker writes to its segments: the cleaner's copies, the flush, and dead maps.
+    Cleaner,
+    /// The states of shards, the blob index, and the rest.
+    Metadata,
 }
 
 /// What the meter does about single polls, which it numbers from the start of each window.
@@ -61,6 +76,8 @@ struct Window {
     /// The running poll's callgrind label, if it is marked.
     label: Option<String>,
     poll_allocations: u64,
+    /// The running poll is of a pool's worker.
+    is_worker: bool,
 }
 
 thread_local! {
@@ -193,6 +210,7 @@ pub(super) fn poll<T>(node: NodeIndex, name: &str, run: impl FnOnce() -> T) -> T
         window.counts.polls += 1;
         window.poll_allocations = 0;
         window.label = None;
+        window.is_worker = name == "store";
         match &window.polls {
             Polls::Timed => window.times.push(0),
             Polls::Marked(marked) if marked.contains(&number) => {
@@ -245,21 +263,32 @@ pub(super) fn in_kernel<T>(run: impl FnOnce() -> T) -> T {
 }
 
 /// Counts a call of a node to its disk.
-pub(super) fn count_disk_call(node: NodeIndex, kind: EventKind, bytes: u64) {
-    if counts_for(node) {
-        WINDOW.with_borrow_mut(|Window { counts, .. }| match kind {
+pub(super) fn count_disk_call(node: NodeIndex, kind: EventKind, path: &str, bytes: u64) {
+    if !counts_for(node) {
+        return;
+    }
+    WINDOW.with_borrow_mut(|window| {
+        let counts = &mut window.counts;
+        match kind {
             EventKind::DiskRead => {
                 counts.reads += 1;
                 counts.read_bytes += bytes;
             }
             EventKind::DiskWrite => {
+                let destination = match path.rsplit('.').next() {
+                    Some("journal") => Destination::Journal,
+                    Some("extent" | "pages") if window.is_worker => Destination::Cleaner,
+                    Some("extent" | "pages") => Destination::Direct,
+                    _ => Destination::Metadata,
+                };
                 counts.writes += 1;
                 counts.written_bytes += bytes;
+                counts.written_to[destination as usize] += bytes;
             }
             EventKind::DiskSync => counts.syncs += 1,
             _ => {}
-        });
-    }
+        }
+    });
 }
 
 /// Counts one write of a node to a stream. RPC writes one frame at a time here.

@@ -4,6 +4,7 @@
 
 mod crowds;
 mod instructions;
+mod steady;
 mod workloads;
 
 use std::collections::BTreeSet;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use hedgerow_env::Tuning;
 
 pub use instructions::{Instructions, SUPPORTS_CALLGRIND};
+pub use steady::{Steady, SteadyCost};
 pub use workloads::Workload;
 
 use super::Row;

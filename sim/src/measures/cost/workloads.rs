@@ -16,12 +16,12 @@ use crate::scenario::DISK;
 use crate::world::{NBD_PORT, NodeIndex};
 
 pub(super) const GATEWAY: NodeIndex = NodeIndex(0);
-const BLOCK_BYTES: u32 = 4 << 10;
-const LARGE_BYTES: u32 = 1 << 20;
+pub(super) const BLOCK_BYTES: u32 = 4 << 10;
+pub(super) const LARGE_BYTES: u32 = 1 << 20;
 const DISK_BYTES: u32 = 64 << 20;
 const SHARE_BYTES: u64 = 1 << 30;
-const SMALL_DEPTH: usize = 32;
-const LARGE_DEPTH: usize = 8;
+pub(super) const SMALL_DEPTH: usize = 32;
+pub(super) const LARGE_DEPTH: usize = 8;
 const FILE_DEPTH: u32 = 16;
 /// The nodes have reached their feature level by then.
 pub(super) const FORMED: std::time::Duration = std::time::Duration::from_secs(10);
@@ -231,12 +231,12 @@ fn noise(bytes: u32, random: &mut Random) -> Bytes {
     data.into()
 }
 
-fn write(offset: u64, bytes: u32, random: &mut Random) -> Command {
+pub(super) fn write(offset: u64, bytes: u32, random: &mut Random) -> Command {
     Command::Write(offset, noise(bytes, random))
 }
 
 /// Keeps `depth` of the `commands` in flight until all have succeeded.
-async fn pipeline(
+pub(super) async fn pipeline(
     client: &mut nbd::Client,
     depth: usize,
     mut commands: impl Iterator<Item = Command>,
