@@ -32,6 +32,8 @@ pub(crate) struct Admission {
     pub(crate) wanted_bytes: AtomicU64,
     /// What the cleaner has copied out of a segment that it is about to remove.
     pub(crate) copied_bytes: AtomicU64,
+    /// The same since the pool was opened.
+    pub(crate) all_copied_bytes: AtomicU64,
 }
 
 /// A leaky bucket.

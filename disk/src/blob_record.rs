@@ -55,6 +55,7 @@ pub(crate) fn decode_put(position: Position, header: &Bytes) -> Option<Meta> {
         header,
         sums,
         payload_bytes,
+        is_paged: false,
     })
 }
 

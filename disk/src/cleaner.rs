@@ -1,4 +1,7 @@
-//! The cleaner: copies what lives in the emptiest segment to the open one, without its dead grains.
+//! The cleaner: copies what lives in a segment to the cold stream, without its dead grains.
+//!
+//! Copies never lie among new writes, which die sooner. While space is short, old segments are thus cleaned
+//! early and stay full afterwards, and young ones are left to die.
 //!
 //! Invariants: bytes are verified before they are copied; an index entry moves only if it is still where
 //! the copy was read; a segment is removed only after the journal has noted its copies; an entry that
@@ -11,11 +14,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{DiskError, Instant, Phase, Timeslice};
 
 use crate::blocking_file::Io;
 use crate::codec::{narrow, wide};
-use crate::extent::{FetchError, Meta, Outgoing, Place, chunks_match};
+use crate::extent::{FetchError, Meta, Outgoing, Place, Stream, chunks_match};
 use crate::grains::Moving;
 use crate::index::{Garbage, Index, Location};
 use crate::maintenance::{
@@ -31,6 +35,10 @@ type Live = (Location, Place, Arc<Meta>);
 const WATCH_TIME: Duration = Duration::from_secs(5);
 /// It is watched again if one part in so many of its live data has died meanwhile.
 const DYING_SHARE: u64 = 8;
+/// While there is room and data keeps dying, so much of a segment must be dead. Waiting then saves most copies.
+const DEAD_PERCENT_WHILE_DYING: u64 = 80;
+/// When writers are about to stop, this much is enough.
+const ACUTE_DEAD_PERCENT: u64 = 1;
 /// Segments that are watched at a time.
 const WATCHED_MAX: usize = 64;
 
@@ -84,7 +92,8 @@ fn shortage(inner: &Inner) -> Shortage {
         return Shortage::Acute;
     }
     wanted.store(0, Ordering::Relaxed);
-    match free < room.low_water() {
+    let for_pages = u64::from(inner.reuse.needs_room()) * inner.extents.page_file_bytes();
+    match free < room.low_water() + for_pages {
         true => Shortage::Low,
         false => Shortage::None,
     }
@@ -97,43 +106,71 @@ pub(crate) async fn clean(
     segments: u64,
     mut watch: Option<&mut Watch>,
 ) -> Result<(), DiskError> {
-    let (config, mut emptied, mut kept) = (&inner.config.extent, 0, BTreeSet::new());
+    let (mut emptied, mut kept) = (0, BTreeSet::new());
     loop {
         let shortage = shortage(inner);
-        let dead_percent = match shortage {
-            Shortage::None => config.compact_dead_percent,
-            Shortage::Low => config.compact_dead_percent_when_full,
-            Shortage::Acute => 1,
-        };
-        let candidates = inner.extents.to_compact(dead_percent, &kept, WATCHED_MAX);
-        let victim = match &mut watch {
-            Some(watch) if shortage == Shortage::None && watch.is_needed(inner) => {
-                watch.settled(inner.env.now(), &candidates)
+        let mut victim = choose(inner, shortage, watch.as_deref_mut(), &kept);
+        if victim.is_none() && shortage == Shortage::Acute {
+            for open in inner.extents.open_and_dead(ACUTE_DEAD_PERCENT) {
+                inner.extents.finish_if_open(open).await?;
             }
-            _ => candidates.first().map(|(segment, _)| *segment),
-        };
+            if inner.extents.remove_dead().await? {
+                continue;
+            }
+            victim = choose(inner, shortage, None, &kept);
+        }
         inner.capacity().is_stuck = victim.is_none() && shortage == Shortage::Acute;
         let Some(segment) = victim else {
             return Ok(());
         };
-        if emptied >= segments || emptied > 0 && inner.is_flush_due(&inner.index()) {
+        let is_needed_elsewhere = inner.reuse.is_wanted() || inner.is_flush_due(&inner.index());
+        if emptied >= segments || emptied > 0 && is_needed_elsewhere {
             inner.work.notify_one();
             return Ok(());
         }
-        let before = inner.extents.progress();
-        let cleaned = clean_segment(inner, segment).await;
-        if inner.extents.progress() != before {
-            await_note(inner).await?;
-        }
-        kill_doomed(inner);
-        inner.extents.remove_dead().await?;
-        inner.admission.copied_bytes.store(0, Ordering::Relaxed);
-        cleaned?;
+        empty(inner, segment).await?;
         // Damaged entries keep it until they are repaired, which may be never: the others do not wait for
         // that. So do, until a later round, those that nothing refers to and that are not dead yet.
         emptied += u64::from(!inner.extents.has_live_entries(segment));
         kept.insert(segment);
     }
+}
+
+/// The segment to clean next, but none of those that are `kept`.
+fn choose(
+    inner: &Inner,
+    shortage: Shortage,
+    watch: Option<&mut Watch>,
+    kept: &BTreeSet<u64>,
+) -> Option<u64> {
+    let (config, extents) = (&inner.config.extent, &inner.extents);
+    let emptiest = |percent| Some(extents.to_compact(percent, kept, 1).pop()?.0);
+    match (shortage, watch.filter(|watch| watch.is_needed(inner))) {
+        (Shortage::None, Some(watch)) => {
+            let percent = config.compact_dead_percent.max(DEAD_PERCENT_WHILE_DYING);
+            let candidates = extents.to_compact(percent, kept, WATCHED_MAX);
+            watch.settled(inner.env.now(), &candidates)
+        }
+        (Shortage::None, None) => emptiest(config.compact_dead_percent),
+        (Shortage::Low, _) if extents.has_streams() => {
+            extents.to_compact_by_age(config.compact_dead_percent_when_full, kept)
+        }
+        (Shortage::Low, _) => emptiest(config.compact_dead_percent_when_full),
+        (Shortage::Acute, _) => emptiest(ACUTE_DEAD_PERCENT),
+    }
+}
+
+/// Copies what lives in a finished segment, and removes that if nothing is left.
+pub(crate) async fn empty(inner: &Inner, segment: u64) -> Result<(), DiskError> {
+    let before = inner.extents.progress();
+    let cleaned = clean_segment(inner, segment).await;
+    if inner.extents.progress() != before {
+        await_note(inner).await?;
+    }
+    kill_doomed(inner);
+    inner.extents.remove_dead().await?;
+    inner.admission.copied_bytes.store(0, Ordering::Relaxed);
+    cleaned
 }
 
 async fn clean_segment(inner: &Inner, segment: u64) -> Result<(), DiskError> {
@@ -142,17 +179,23 @@ async fn clean_segment(inner: &Inner, segment: u64) -> Result<(), DiskError> {
         return Ok(());
     };
     let (bytes_max, count_max) = batch_limits(inner);
-    let (mut batch, mut slice) = (Vec::<Live>::new(), Timeslice::new(&inner.env));
+    let (mut batch, mut batch_bytes) = (Vec::<Live>::new(), 0);
+    let mut slice = Timeslice::new(&inner.env);
     for (ordinal, name) in live {
         slice.spend_on(0).await;
         let Some(entry) = referenced(inner, segment, ordinal, name).await else {
             continue;
         };
-        let end = entry.1.offset + u64::from(entry.1.bytes);
+        let end = entry.1.offset + entry.1.span_bytes();
         // The names of a segment with a damaged footer come in any order.
         let is_beyond = |first: &Live| !(1..=bytes_max).contains(&end.wrapping_sub(first.1.offset));
-        if batch.len() >= count_max || batch.first().is_some_and(is_beyond) {
+        batch_bytes += u64::from(entry.1.bytes);
+        if batch.len() >= count_max
+            || batch_bytes > bytes_max
+            || batch.first().is_some_and(is_beyond)
+        {
             move_batch(inner, std::mem::take(&mut batch)).await?;
+            batch_bytes = entry.1.bytes.into();
         }
         batch.push(entry);
     }
@@ -162,8 +205,8 @@ async fn clean_segment(inner: &Inner, segment: u64) -> Result<(), DiskError> {
 /// The payloads of `batch`, from one sequential read; `None` where that does not show them intact.
 async fn read_together(inner: &Inner, batch: &[Live]) -> Vec<Option<Bytes>> {
     let places = || batch.iter().map(|(_, place, _)| *place);
-    let Some(first) = places().min() else {
-        return Vec::new();
+    let Some(first) = places().min().filter(|first| !first.is_paged) else {
+        return vec![None; batch.len()];
     };
     let ends = places().map(|place| place.offset + u64::from(place.bytes));
     let span = first.offset..ends.max().unwrap_or(first.offset);
@@ -207,10 +250,11 @@ async fn move_batch(inner: &Inner, batch: Vec<Live>) -> Result<(), DiskError> {
     }
     let copied = outgoing.iter().map(|copy| wide(copy.payload.len())).sum();
     (inner.admission.copied_bytes).fetch_add(copied, Ordering::Relaxed);
+    (inner.admission.all_copied_bytes).fetch_add(copied, Ordering::Relaxed);
     append_copies(inner, moves, outgoing).await
 }
 
-/// Moves one entry to the open segment. Returns false if its payload does not read intact.
+/// Moves one entry to a later segment. Returns false if its payload does not read intact.
 pub(crate) async fn move_entry(
     inner: &Inner,
     (from, place, meta): Live,
@@ -219,10 +263,27 @@ pub(crate) async fn move_entry(
     let Ok(payload) = inner.extents.read(place, &meta, 0, length).await else {
         return Ok(false);
     };
+    // Of two entries that a crash leaves, that of the later segment counts.
+    let open = [Stream::Cold, Stream::Fresh].map(|stream| inner.extents.open_number(stream));
+    for open in open
+        .into_iter()
+        .flatten()
+        .filter(|open| *open < place.segment)
+    {
+        inner.extents.finish_if_open(open).await?;
+    }
     let (moving, copy) = inner.begin_move(&meta, from, payload);
     let appended = append_copies(inner, vec![moving], vec![copy]).await;
     await_note(inner).await?;
     appended.map(|()| true)
+}
+
+/// Where copies go.
+fn stream(inner: &Inner) -> Stream {
+    match inner.extents.has_streams() && !active(Mutant::CopiesAmongFresh) {
+        true => Stream::Cold,
+        false => Stream::Fresh,
+    }
 }
 
 async fn append_copies(
@@ -230,7 +291,14 @@ async fn append_copies(
     moves: Vec<Moving>,
     outgoing: Vec<Outgoing>,
 ) -> Result<(), DiskError> {
-    let (places, appended) = inner.extents.append(&outgoing).await;
+    let (mut places, mut appended) = inner.extents.append(stream(inner), &outgoing).await;
+    if stream(inner) == Stream::Cold && matches!(appended, Err(DiskError::NoSpace { .. })) {
+        // On a full file system the fresh segment may have the only room.
+        let rest = &outgoing[places.len()..];
+        let (more, outcome) = inner.extents.append(Stream::Fresh, rest).await;
+        places.extend(more);
+        appended = outcome;
+    }
     note_progress(inner);
     for ((moving, to), copy) in moves.iter().zip(places).zip(outgoing) {
         let name = copy.meta.name;
@@ -242,6 +310,10 @@ async fn append_copies(
     appended?;
     spill_index(inner).await
 }
+
+#[cfg(test)]
+#[path = "ageing_tests.rs"]
+mod ageing_tests;
 
 #[cfg(test)]
 mod tests {

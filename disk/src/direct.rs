@@ -2,6 +2,7 @@
 //!
 //! One task appends what is queued as a batch with one sync; blobs that arrive meanwhile form the
 //! next batch, which is written beside that sync. The journal then notes how far the extents go, while the blobs are acknowledged.
+//! Blobs for page files (`reuse`) have a queue of their own, so that no large write waits for free pages.
 //!
 //! Invariants: a blob is indexed and acknowledged only after its sync; its origin lies above every
 //! earlier journal record of its name and below every later one, and is odd, which no record's is;
@@ -15,18 +16,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, join, select};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{AbortOnDrop, BlobName, DiskError, Knob, Phase, event};
-use hedgerow_protocol::{GRAIN_BYTES, LEVEL_FAN_OUT, LEVEL_READ_MANY};
+use hedgerow_protocol::{GRAIN_BYTES, LEVEL_FAN_OUT, LEVEL_READ_MANY, checksum};
 use tokio::sync::{Notify, OnceCell, oneshot};
 
 use crate::blob_record::PROGRESS;
 use crate::blocking_file::Io;
 use crate::codec::{wide, word};
-use crate::extent::{Meta, Outgoing, Place, chunk_sums, chunk_sums_of_grains};
+use crate::extent::{
+    ByStream, Meta, Outgoing, PAGE_BYTES, Place, Progress, Stream, chunk_sums, chunk_sums_of_grains,
+};
 use crate::index::{Index, Location};
 use crate::journal::{Position, Record, StreamTag};
+use crate::reuse;
 use crate::room::WriteClass;
 use crate::store::{Inner, Store, StoreError};
 
@@ -42,16 +46,23 @@ const UNPOISONED: &str = "nobody panics while holding the direct writes";
 /// Names that are being written directly. A crash may leave such a blob, though it was never indexed.
 pub(crate) type Arriving = Arc<Mutex<BTreeSet<BlobName>>>;
 
+/// The blobs that wait for one stream.
+#[derive(Default)]
+struct Queue {
+    blobs: Mutex<VecDeque<(Outgoing, oneshot::Sender<bool>)>>,
+    work: Notify,
+}
+
 /// The direct writes of one pool. Its locks are taken after the index's.
 #[derive(Default)]
 pub(crate) struct Direct {
-    queue: Mutex<VecDeque<(Outgoing, oneshot::Sender<bool>)>>,
+    fresh: Queue,
+    paged: Queue,
     pub(crate) arriving: Arriving,
     /// Deletions that may not be durable yet, oldest first.
     deletions: Mutex<VecDeque<(Position, BlobName)>>,
     /// Payload that is admitted, and that the pool's free space does not reflect yet.
     bytes: AtomicU64,
-    work: Notify,
     /// The superblock allows chunk sums that are made of those of grains.
     level_raised: OnceCell<()>,
 }
@@ -88,10 +99,16 @@ impl Direct {
         let mut pending = pending.take_while(|(at, _)| *at >= durable);
         pending.any(|(_, deleted)| *deleted == name)
     }
+}
+
+impl Queue {
+    fn len(&self) -> usize {
+        locked(&self.blobs).len()
+    }
 
     /// The queued blobs after the first `skipped`, up to [`BATCH_BYTES_MAX`] but at least one if there is any.
     fn batch_after(&self, skipped: usize) -> Vec<Outgoing> {
-        let queue = locked(&self.queue);
+        let queue = locked(&self.blobs);
         let mut bytes = 0;
         let later = queue.iter().skip(skipped).map(|(outgoing, _)| outgoing);
         let fitting = later.take_while(|outgoing| {
@@ -160,30 +177,38 @@ impl Store {
             return Ok(false);
         }
         inner.check_blob_size(header.len(), payload.len())?;
-        let sums = if wide(grain_sums.len()) * u64::from(GRAIN_BYTES) == bytes {
+        let mut meta = Meta {
+            name,
+            origin: Position(0),
+            header,
+            sums: Vec::new(),
+            payload_bytes: word(payload.len()),
+            is_paged: false,
+        };
+        let has_grain_sums = wide(grain_sums.len()) * u64::from(GRAIN_BYTES) == bytes;
+        let page_sums = match (reuse::is_for_pages(inner, &meta), has_grain_sums) {
+            (false, _) => Vec::new(),
+            (true, true) => grain_sums.to_vec(),
+            (true, false) => payload.chunks(PAGE_BYTES).map(checksum).collect(),
+        };
+        meta.sums = if !page_sums.is_empty() {
+            chunk_sums_of_grains(&page_sums)
+        } else if has_grain_sums {
             let raising = || self.raise_level(LEVEL_FAN_OUT);
             inner.direct.level_raised.get_or_try_init(raising).await?;
             chunk_sums_of_grains(grain_sums)
         } else {
             chunk_sums(&payload)
         };
-        let meta = Meta {
-            name,
-            origin: Position(0),
-            header,
-            sums,
-            payload_bytes: word(payload.len()),
-        };
         if meta.entry_bytes() > inner.config.extent.segment_bytes
             || inner.check_room(class, bytes).is_err()
         {
             return Ok(false);
         }
+        let grains = crate::grains::grain_sizes(&meta).len();
         let outgoing = Outgoing {
-            grains: crate::grains::grain_sizes(&meta).len(),
-            meta,
-            payload,
-            may_align: true,
+            page_sums,
+            ..Outgoing::inline(meta, payload, grains, true)
         };
         let enqueue = |index: &mut Index| enqueue(inner, index, outgoing);
         let Some(done) = inner.index.with(name, Io::Async, enqueue).await? else {
@@ -208,7 +233,10 @@ fn enqueue(
     if index.contains(name) || direct.is_being_deleted(name, durable) {
         return None;
     }
-    let mut queue = locked(&direct.queue);
+    let queue = match outgoing.page_sums.is_empty() {
+        true => &direct.fresh,
+        false => &direct.paged,
+    };
     if queue.len() >= QUEUED_MAX || !locked(&direct.arriving).insert(name) {
         return None;
     }
@@ -217,31 +245,39 @@ fn enqueue(
     let bytes = wide(outgoing.payload.len());
     direct.bytes.fetch_add(bytes, Ordering::Relaxed);
     let (sender, done) = oneshot::channel();
-    queue.push_back((outgoing, sender));
-    drop(queue);
-    direct.work.notify_one();
+    locked(&queue.blobs).push_back((outgoing, sender));
+    queue.work.notify_one();
     Some(done)
 }
 
 /// Starts the task that writes, if direct writes are on. `noted` is the journal's note at open.
-pub(crate) fn start(inner: &Arc<Inner>, noted: u64) -> Option<AbortOnDrop> {
+pub(crate) fn start(inner: &Arc<Inner>, noted: ByStream<Progress>) -> Option<AbortOnDrop> {
     inner.env.tuning().direct_blob_bytes?;
     // The last session may have ended between a sync and its note.
-    if inner.extents.progress().encode() > noted {
+    if inner.extents.progress().is_beyond(noted) {
         note_progress(inner);
     }
-    let task = inner.env.spawn("store-direct", run(Arc::clone(inner)));
+    let own = Arc::clone(inner);
+    let streams = async move {
+        join(run(&own, Stream::Fresh), run(&own, Stream::Paged)).await;
+    };
+    let task = inner.env.spawn("store-direct", streams);
     Some(task.abort_on_drop())
 }
 
-async fn run(inner: Arc<Inner>) {
-    let mut bytes_since_round = 0;
+async fn run(inner: &Inner, stream: Stream) {
+    let (mut bytes_since_round, is_paged) = (0, stream == Stream::Paged);
+    let queue = [&inner.direct.fresh, &inner.direct.paged][usize::from(is_paged)];
     while inner.journal.is_stopped().is_none() {
-        if locked(&inner.direct.queue).is_empty() {
-            inner.direct.work.notified().await;
+        if queue.len() == 0 {
+            queue.work.notified().await;
             continue;
         }
-        match write_batches(&inner).await {
+        let written = match is_paged {
+            true => write_paged(inner).await,
+            false => write_batches(inner).await,
+        };
+        match written {
             Ok(bytes) => bytes_since_round += bytes,
             Err(error) => {
                 event!(inner.env, Error, "disk", "{}: {error}", inner.directory);
@@ -258,13 +294,14 @@ async fn run(inner: Arc<Inner>) {
 
 /// Writes, indexes and acknowledges the batches of one turn. Returns the bytes of their payloads.
 async fn write_batches(inner: &Inner) -> Result<u64, DiskError> {
-    let mut turn = inner.extents.turn().await;
+    let mut turn = inner.extents.turn(Stream::Fresh).await;
     if inner.journal.is_stopped().is_some() {
         return Ok(0);
     }
     let _phase = inner.env.phase(Phase::Flush);
-    let (extents, batch) = (&inner.extents, inner.direct.batch_after(0));
-    let (segment, mut bytes, mut is_full) = (extents.progress().segment, 0, false);
+    let (extents, queue) = (&inner.extents, &inner.direct.fresh);
+    let (batch, segment) = (queue.batch_after(0), extents.open_number(Stream::Fresh));
+    let (mut bytes, mut is_full) = (0, false);
     // Only the journal finds out that a disk hangs, and only while it writes.
     inner.journal.measure();
     let mut written = extents.begin_run(&mut turn, &batch).await.map(Some);
@@ -272,9 +309,9 @@ async fn write_batches(inner: &Inner) -> Result<u64, DiskError> {
         let run = match written {
             Ok(Some(run)) => run,
             Ok(None) => break,
-            Err(DiskError::NoSpace { .. }) if turn.is_none() => {
-                let refused = locked(&inner.direct.queue).len().min(batch.len());
-                bytes += answer(inner, vec![None; refused]);
+            Err(DiskError::NoSpace { .. }) if turn.check().is_ok() => {
+                let refused = queue.len().min(batch.len());
+                bytes += answer(inner, queue, vec![None; refused]);
                 is_full = true;
                 break;
             }
@@ -282,32 +319,64 @@ async fn write_batches(inner: &Inner) -> Result<u64, DiskError> {
         };
         let (count, may_go_on) = (run.count(), number < BATCHES_PER_TURN);
         let next = async {
-            while may_go_on && locked(&inner.direct.queue).len() == count {
-                inner.direct.work.notified().await;
+            while may_go_on && queue.len() == count {
+                queue.work.notified().await;
             }
             match may_go_on {
-                true => inner.direct.batch_after(count),
+                true => queue.batch_after(count),
                 false => Vec::new(),
             }
         };
         let finished = extents.finish_run(&mut turn, run, next).await;
         written = finished.map(|(places, following)| {
             note_progress(inner);
-            bytes += answer(inner, places.into_iter().map(Some).collect());
+            bytes += answer(inner, queue, places.into_iter().map(Some).collect());
             following
         });
     }
     drop(turn);
-    if is_full || extents.progress().segment != segment {
+    if is_full || extents.open_number(Stream::Fresh) != segment {
         inner.see_free(inner.env.disk().free_bytes(&inner.directory).await?);
     }
     inner.direct.bytes.fetch_sub(bytes, Ordering::Relaxed);
     Ok(bytes)
 }
 
+/// The same for one batch of paged blobs. If there are no free pages, all that are queued go to the fresh stream.
+async fn write_paged(inner: &Inner) -> Result<u64, DiskError> {
+    let (direct, queue) = (&inner.direct, &inner.direct.paged);
+    let pages = locked(&queue.blobs)[0].0.page_sums.len();
+    reuse::await_pages(inner, pages).await;
+    let mut turn = inner.extents.turn(Stream::Paged).await;
+    if inner.journal.is_stopped().is_some() {
+        return Ok(0);
+    }
+    let (_phase, batch) = (inner.env.phase(Phase::Flush), queue.batch_after(0));
+    inner.journal.measure();
+    let entries = match inner.extents.append_paged(&mut turn, &batch).await {
+        Err(DiskError::NoSpace { .. }) if turn.check().is_ok() => Vec::new(),
+        entries => entries?,
+    };
+    if entries.is_empty() {
+        let blobs = std::mem::take(&mut *locked(&queue.blobs));
+        locked(&direct.fresh.blobs).extend(blobs);
+        direct.fresh.work.notify_one();
+        return Ok(0);
+    }
+    note_progress(inner);
+    let mut places = Vec::with_capacity(entries.len());
+    for ((outgoing, _), (meta, place)) in locked(&queue.blobs).iter_mut().zip(entries) {
+        outgoing.meta = meta;
+        places.push(Some(place));
+    }
+    let bytes = answer(inner, queue, places);
+    direct.bytes.fetch_sub(bytes, Ordering::Relaxed);
+    Ok(bytes)
+}
+
 /// Indexes and answers the oldest queued blobs, which have these places. Returns the bytes of their payloads.
-fn answer(inner: &Inner, places: Vec<Option<Place>>) -> u64 {
-    let blobs = Vec::from_iter(locked(&inner.direct.queue).drain(..places.len()));
+fn answer(inner: &Inner, queue: &Queue, places: Vec<Option<Place>>) -> u64 {
+    let blobs = Vec::from_iter(locked(&queue.blobs).drain(..places.len()));
     let mut bytes = 0;
     for ((Outgoing { meta, .. }, waiter), place) in blobs.into_iter().zip(places) {
         let name = meta.name;

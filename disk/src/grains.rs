@@ -50,13 +50,25 @@ pub(crate) fn grain_sizes(meta: &Meta) -> Vec<u32> {
     walk_grains(meta, |_, _| {}).unwrap_or_default()
 }
 
-/// A blob on its way to the open segment.
+/// A blob on its way to an open segment.
+#[derive(Clone)]
 pub(crate) struct Moving {
     from: Location,
     /// Of its grains at `from`.
     sizes: Vec<u32>,
     /// Those of them that the copy lacks.
     dropped: Vec<bool>,
+}
+
+impl Moving {
+    /// The same move of an entry that is now at `location`, if that only marks it otherwise as damaged or sound.
+    pub(crate) fn wherever_marked(&self, location: Option<Location>) -> Self {
+        let from = location.filter(|location| location.place() == self.from.place());
+        Self {
+            from: from.unwrap_or(self.from),
+            ..self.clone()
+        }
+    }
 }
 
 impl Store {
@@ -78,15 +90,7 @@ impl Store {
     /// # Errors
     /// As [`Store::enable_trims`].
     pub async fn raise_level(&self, level: u16) -> Result<(), StoreError> {
-        let inner = &self.inner;
-        let raise = move |content: &mut crate::SuperblockContent| {
-            content.feature_level = content.feature_level.max(level.into());
-        };
-        if let Err(error) = inner.superblock.update(raise).await {
-            inner.journal.stop(&error.to_string());
-            return Err(inner.journal.stopped().await.into());
-        }
-        Ok(())
+        self.inner.raise_level(level).await
     }
 
     /// Only the grains `live` of a blob are still needed, if it is here. The others can be read until it is
@@ -149,6 +153,18 @@ impl Store {
 }
 
 impl Inner {
+    /// See [`Store::raise_level`].
+    pub(crate) async fn raise_level(&self, level: u16) -> Result<(), StoreError> {
+        let raise = move |content: &mut crate::SuperblockContent| {
+            content.feature_level = content.feature_level.max(level.into());
+        };
+        if let Err(error) = self.superblock.update(raise).await {
+            self.journal.stop(&error.to_string());
+            return Err(self.journal.stopped().await.into());
+        }
+        Ok(())
+    }
+
     /// The blob `name` is about to be deleted or replaced. The caller holds the index.
     pub(crate) fn forget_trims(&self, index: &Index, name: BlobName) {
         if let Some(Entry { meta, location }) = index.get(name)
@@ -178,29 +194,26 @@ impl Inner {
         };
         let shrinks = dropped.contains(&true) && dropped.contains(&false);
         let header = shrinks.then(|| header_of(meta)).flatten();
-        let may_align = from.place().is_none_or(|place| place.is_aligned);
-        let outgoing = match header.and_then(|header| header.trim(&payload, &dropped)) {
-            Some((header, payload)) => Outgoing {
-                meta: Meta {
-                    header: encode(&header),
-                    sums: chunk_sums(&payload),
-                    payload_bytes: word(payload.len()),
-                    ..*meta
-                },
-                grains: dropped.iter().filter(|is_dropped| !**is_dropped).count(),
-                payload: payload.into(),
-                may_align,
-            },
+        let may_align = (from.place()).is_none_or(|place| place.is_aligned || place.is_paged);
+        let rewritten = |header, payload: &[u8]| Meta {
+            header,
+            sums: chunk_sums(payload),
+            payload_bytes: word(payload.len()),
+            is_paged: false,
+            ..*meta
+        };
+        let (meta, payload) = match header.and_then(|header| header.trim(&payload, &dropped)) {
+            Some((header, payload)) => (rewritten(encode(&header), &payload), payload.into()),
             None => {
                 dropped.fill(false);
-                Outgoing {
-                    meta: meta.clone(),
-                    grains: sizes.len(),
-                    payload,
-                    may_align,
+                match meta.is_paged {
+                    true => (rewritten(meta.header.clone(), &payload), payload),
+                    false => (meta.clone(), payload),
                 }
             }
         };
+        let grains = dropped.iter().filter(|is_dropped| !**is_dropped).count();
+        let outgoing = Outgoing::inline(meta, payload, grains, may_align);
         let moving = Moving {
             from,
             sizes,
@@ -209,15 +222,49 @@ impl Inner {
         (moving, outgoing)
     }
 
+    /// The same for a paged blob whose live pages stay where they are. It drops only whole units, since the
+    /// checksums that stay of other grains have no page.
+    pub(crate) fn begin_move_in_place(&self, meta: &Meta, from: Location) -> (Moving, Outgoing) {
+        let mut units = Vec::with_capacity(meta.sums.len());
+        let sizes = walk_grains(meta, |unit, _| units.push(unit)).unwrap_or_default();
+        let place = from.place().expect("a paged blob is in the extents");
+        let (dead, mut dropped) = (self.extents.trimmed(place, sizes.len()), Vec::new());
+        let mut dropped_units = Vec::new();
+        for grains in units.chunk_by(PartialEq::eq) {
+            let is_dead = !dead[dropped.len()..][..grains.len()].contains(&false);
+            dropped.extend(grains.iter().map(|_| is_dead));
+            dropped_units.extend(is_dead.then_some(grains[0]));
+        }
+        let shrinks = dropped.contains(&true) && dropped.contains(&false);
+        let meta = match shrinks.then(|| header_of(meta)).flatten() {
+            Some(header) => {
+                let pages = meta.sums.iter().zip(&dropped);
+                let sums = Vec::from_iter(pages.filter(|(_, it)| !**it).map(|(sum, _)| *sum));
+                Meta {
+                    header: encode(&header.without_units(&dropped_units)),
+                    payload_bytes: word(sums.len()) * GRAIN_BYTES,
+                    sums,
+                    ..*meta
+                }
+            }
+            None => {
+                dropped.fill(false);
+                meta.clone()
+            }
+        };
+        let moving = Moving {
+            from,
+            sizes,
+            dropped,
+        };
+        let grains = meta.sums.len();
+        (moving, Outgoing::head(meta, grains))
+    }
+
     /// The same for a journal record whose payload is damaged. It keeps its checksums, and so all its grains.
     pub(crate) fn begin_damaged_move(&self, meta: &Meta, payload: Bytes) -> (Moving, Outgoing) {
         let sizes = self.numbered_sizes(meta);
-        let outgoing = Outgoing {
-            meta: meta.clone(),
-            grains: sizes.len(),
-            payload,
-            may_align: true,
-        };
+        let outgoing = Outgoing::inline(meta.clone(), payload, sizes.len(), true);
         let moving = Moving {
             from: Location::Journal,
             dropped: vec![false; sizes.len()],
@@ -240,7 +287,7 @@ impl Inner {
         if garbage == Some(Garbage::Extent(to)) {
             return garbage;
         }
-        if moving.dropped.contains(&true) {
+        if moving.dropped.contains(&true) || moving.from.place().is_some_and(|it| it.is_paged) {
             index.set_meta(Arc::new(meta));
         }
         let dead = match moving.from.place() {

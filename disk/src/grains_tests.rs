@@ -242,7 +242,10 @@ fn a_trim_during_a_copy_passes_to_the_same_grain() {
         let inner = &store.inner;
         let entry = inner.index().get(name(1)).unwrap();
         let (moving, copy) = inner.begin_move(&entry.meta, entry.location, payload(1));
-        let (places, appended) = inner.extents.append(std::slice::from_ref(&copy)).await;
+        let (places, appended) = inner
+            .extents
+            .append(crate::extent::Stream::Fresh, std::slice::from_ref(&copy))
+            .await;
         appended.unwrap();
         keep(&store, 1, ALL & !0b101).await;
         inner.end_move(&mut inner.index(), &moving, copy.meta, places[0]);

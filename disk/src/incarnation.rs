@@ -215,6 +215,7 @@ mod tests {
             header: bytes::Bytes::new(),
             sums: Vec::new(),
             payload_bytes: 0,
+            is_paged: false,
         };
         index.insert(Arc::new(meta), Location::Journal);
     }

@@ -31,6 +31,7 @@ mod ranged_read;
 mod read_around;
 mod replay;
 mod reserve;
+mod reuse;
 mod room;
 mod scrub;
 pub mod sorted;

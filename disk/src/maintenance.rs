@@ -1,4 +1,4 @@
-//! What a pool does in the background: flush, dead maps, cleaning (`cleaner`), removal.
+//! What a pool does in the background: flush, dead maps, cleaning (`cleaner`), reuse (`reuse`), removal.
 //!
 //! One worker does all of it, one thing after the other.
 //!
@@ -20,11 +20,12 @@ use tokio::sync::mpsc;
 
 use crate::blocking_file::Io;
 use crate::cleaner;
-use crate::extent::{Meta, Place, chunks_match};
+use crate::extent::{Meta, Place, Stream, chunks_match};
 use crate::incarnation::Tombstones;
 use crate::index::{Index, Location};
 use crate::journal::{CopyForward, JournalReadError, Position};
-use crate::room::WriteClass;
+use crate::reuse;
+use crate::room::{CLEANER_SEGMENTS, WriteClass};
 use crate::store::{Inner, StoreError};
 
 /// Segments compacted in a round that flushed nothing, so that a flush never waits long.
@@ -74,7 +75,22 @@ pub(crate) async fn run(
     unchecked: Vec<u64>,
 ) {
     let (rounds, reclaims) = (pin!(rounds(&inner, requests)), pin!(reclaims(&inner)));
-    select(select(rounds, reclaims), pin!(inner.index.run(unchecked))).await;
+    let (supplies, index) = (pin!(supplies(&inner)), pin!(inner.index.run(unchecked)));
+    select(select(rounds, reclaims), select(supplies, index)).await;
+}
+
+/// Finds free pages between rounds, for the blobs that wait for them.
+async fn supplies(inner: &Inner) {
+    loop {
+        inner.reuse.work.notified().await;
+        let _worker = inner.worker.lock().await;
+        if inner.journal.is_stopped().is_some() {
+            return;
+        }
+        if let Err(error) = tolerate_full(reuse::supply(inner).await) {
+            return stop(inner, &error);
+        }
+    }
 }
 
 /// Removes dead segments between rounds. A whole round for each would flush blobs before their time.
@@ -92,9 +108,17 @@ async fn reclaims(inner: &Inner) {
     }
 }
 
-async fn remove_dead_segments(inner: &Inner) -> Result<(), DiskError> {
+/// Removes the segments in which nothing lives. Returns whether there were any.
+async fn remove_dead(inner: &Inner) -> Result<bool, DiskError> {
     kill_doomed(inner);
-    if inner.extents.remove_dead().await? {
+    for segment in inner.extents.open_and_dead(100) {
+        tolerate_full(inner.extents.finish_if_open(segment).await.map(drop))?;
+    }
+    inner.extents.remove_dead().await
+}
+
+async fn remove_dead_segments(inner: &Inner) -> Result<(), DiskError> {
+    if remove_dead(inner).await? {
         inner.see_free(inner.env.disk().free_bytes(&inner.directory).await?);
     }
     Ok(())
@@ -177,6 +201,7 @@ fn round<'a>(
     is_patient: bool,
 ) -> BoxFuture<'a, Result<(), DiskError>> {
     Box::pin(async move {
+        reuse::open_streams(inner).await;
         // With room to spare, cleaning frees half a segment or more: a round can free what it flushes.
         let segments = inner.index().unflushed_bytes() / inner.config.extent.segment_bytes;
         let compactions = COMPACTIONS_PER_ROUND + 2 * segments;
@@ -187,8 +212,7 @@ fn round<'a>(
             sync_deletions(inner).await?;
         }
         // Whole dead segments first: they give space without needing any.
-        kill_doomed(inner);
-        inner.extents.remove_dead().await?;
+        remove_dead(inner).await?;
         let watch = is_patient.then_some(&mut worker.watch);
         let compacted = tolerate_full(cleaner::clean(inner, compactions, watch).await)?;
         spill_index(inner).await?;
@@ -204,7 +228,8 @@ fn round<'a>(
 /// The room that spare files may take: what writers could, but never the last of the file system.
 fn spare_room(inner: &Inner, free_bytes: u64) -> u64 {
     let room = inner.room();
-    let kept_free = 4 * room.capacity.segment_bytes + room.capacity.others.growth_bytes;
+    let kept_free =
+        (CLEANER_SEGMENTS + 2) * room.capacity.segment_bytes + room.capacity.others.growth_bytes;
     let on_file_system = (free_bytes + inner.extents.spare_bytes()).saturating_sub(kept_free);
     on_file_system.min(room.free(WriteClass::Client))
 }
@@ -292,7 +317,7 @@ async fn flush(inner: &Inner, scope: Scope) -> Result<(), DiskError> {
                 Err(JournalReadError::Disk(error)) => return Err(error),
             }
         }
-        let (places, appended) = inner.extents.append(&batch).await;
+        let (places, appended) = inner.extents.append(Stream::Fresh, &batch).await;
         note_progress(inner);
         for ((moving, to), copy) in moves.iter().zip(places).zip(batch) {
             let damaged = damaged.iter().find(|it| it.origin == copy.meta.origin);

@@ -15,7 +15,7 @@ use hedgerow_env::{BlobName, DiskError, Env};
 
 use crate::blob_record::{DELETE, PUT, decode_put, name_of};
 use crate::blocking_file::Io;
-use crate::extent::{Extents, Found, Listing, Meta, Place, Progress};
+use crate::extent::{ByStream, Extents, Found, Listing, Meta, Place, Progress};
 use crate::grains::grain_sizes;
 use crate::incarnation::Tombstones;
 use crate::index::{DiskIndex, Garbage, Index, Location};
@@ -56,7 +56,7 @@ impl Replay {
         extents: &Extents,
         index: &DiskIndex,
         mut listing: Listing,
-        noted: Progress,
+        noted: ByStream<Progress>,
     ) -> Result<Self, DiskError> {
         let mut replay = Self {
             unchecked: index.open_runs(&listing, noted).await?,

@@ -3,7 +3,7 @@
 //! Dead data is room, since the cleaner turns it into free space. A pool is *full* when live data and
 //! metadata leave less than the cleaner's slack. Below that, writers are paced to the cleaner.
 //!
-//! Invariants: no write takes the cleaner's two segments, or what the pool's other users need next,
+//! Invariants: no write takes the cleaner's three segments, or what the pool's other users need next,
 //! except that recovery may take half of both; a rewrite keeps its room when those users grow; nothing
 //! here reads or writes.
 
@@ -14,6 +14,9 @@ use hedgerow_protocol::{BLOB_BYTES_MAX, PoolSpace};
 const SLACK_SHARE: u64 = 16;
 /// The cleaner works while less than one part in so many is free. Space that is free is no slack.
 const FREE_SHARE: u64 = 64;
+
+/// The cleaner's reserve: what the fresh and the cold segment have not used yet, and the next cold one.
+pub(crate) const CLEANER_SEGMENTS: u64 = 3;
 
 /// Who writes, and so how much of the reserve it may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +58,15 @@ pub(crate) struct Capacity {
     pub(crate) overrun_bytes: u64,
 }
 
+impl Capacity {
+    pub(crate) fn of(capacity_bytes: u64) -> Self {
+        Self {
+            capacity_bytes,
+            ..Self::default()
+        }
+    }
+}
+
 /// What a pool holds, in bytes.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Contents {
@@ -87,14 +99,14 @@ impl Room {
         let growth = capacity.others.growth_bytes;
         let part = growth.min(capacity.capacity_bytes / FREE_SHARE);
         let less = |limit: u64, growth: u64| {
-            let reserve = 2 * capacity.segment_bytes + growth;
+            let reserve = CLEANER_SEGMENTS * capacity.segment_bytes + growth;
             limit.saturating_sub(reserve >> u8::from(class == WriteClass::Recovery))
         };
         let limit = less(configured, part).min(less(ceiling, growth));
         if class == WriteClass::Client {
             return limit;
         }
-        let most = ceiling.saturating_sub(2 * capacity.segment_bytes);
+        let most = ceiling.saturating_sub(CLEANER_SEGMENTS * capacity.segment_bytes);
         (limit + capacity.overrun_bytes).min(most).max(limit)
     }
 
@@ -187,7 +199,7 @@ mod tests {
         WriteClass::Recovery,
     ];
 
-    /// Its reserve: 200 for the cleaner, 100 for growth and 400 of slack.
+    /// Its reserve: 300 for the cleaner, 100 for growth and 400 of slack.
     fn room(stored: u64, dead: u64) -> Room {
         let others = Others {
             used_bytes: 300,
@@ -202,7 +214,7 @@ mod tests {
                 ..Capacity::default()
             },
             contents: Contents {
-                journal: 400,
+                journal: 300,
                 stored,
                 dead,
             },
@@ -212,21 +224,21 @@ mod tests {
     #[test]
     fn dead_data_is_room_and_only_live_data_fills_a_pool() {
         let available = |room: Room| CLASSES.map(|class| room.available(class));
-        assert_eq!(available(room(0, 0)), [5000, 5200, 5550]);
-        assert_eq!(available(room(5000, 0)), [0, 200, 550]);
-        assert_eq!(available(room(5400, 1400)), [1000, 1200, 1550]);
+        assert_eq!(available(room(0, 0)), [5000, 5200, 5600]);
+        assert_eq!(available(room(5000, 0)), [0, 200, 600]);
+        assert_eq!(available(room(5400, 1400)), [1000, 1200, 1600]);
         assert_eq!(room(5400, 1400).free(WriteClass::Client), 0);
         let mut stuck = room(5390, 1400);
         stuck.capacity.is_stuck = true;
-        assert_eq!(available(stuck), [10, 10, 160]);
+        assert_eq!(available(stuck), [10, 10, 210]);
     }
 
     #[test]
     fn a_small_file_system_keeps_all_of_the_growth_free() {
         let mut small = room(0, 0);
         small.capacity.ceiling_bytes = 2500;
-        assert_eq!(small.free(WriteClass::Client), 1300);
-        assert_eq!(small.available(WriteClass::Client), 1300 - 3200 / 16);
+        assert_eq!(small.free(WriteClass::Client), 1200);
+        assert_eq!(small.available(WriteClass::Client), 1200 - 3100 / 16);
     }
 
     #[test]
@@ -238,11 +250,11 @@ mod tests {
             room.capacity.overrun_bytes = room.overrun_since(before);
             CLASSES.map(|class| room.available(class))
         };
-        assert_eq!(look(&mut room, 900), [0, 200, 550]);
+        assert_eq!(look(&mut room, 900), [0, 200, 600]);
         room.contents.stored += 150;
-        assert_eq!(look(&mut room, 900), [0, 50, 400], "it is given once");
+        assert_eq!(look(&mut room, 900), [0, 50, 450], "it is given once");
         room.contents.dead = 1000;
-        assert_eq!(look(&mut room, 900), [250, 450, 800]);
+        assert_eq!(look(&mut room, 900), [250, 450, 850]);
         assert_eq!(room.capacity.overrun_bytes, 0);
     }
 
@@ -252,12 +264,12 @@ mod tests {
         let expected = PoolSpace {
             live_bytes: 3900,
             metadata_bytes: 400,
-            journal_bytes: 400,
-            reserve_bytes: 700,
+            journal_bytes: 300,
+            reserve_bytes: 800,
             available_bytes: 1000,
             reclaimable_bytes: 1400,
         };
-        assert_eq!((room.space(3900), room.reserve()), (expected, 700));
+        assert_eq!((room.space(3900), room.reserve()), (expected, 800));
     }
 
     #[test]
@@ -270,6 +282,6 @@ mod tests {
     #[test]
     fn a_pool_without_room_for_a_large_write_shows_none() {
         let space = room(4950, 0).space(4950);
-        assert_eq!((space.available_bytes, space.reserve_bytes), (0, 750));
+        assert_eq!((space.available_bytes, space.reserve_bytes), (0, 850));
     }
 }

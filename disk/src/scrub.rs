@@ -2,6 +2,7 @@
 //! it has come. Blobs that are only in the journal are checked with its frames (`structures`).
 //!
 //! Invariants: a pass ends at the segment that was the newest when it began, so writers cannot prolong it;
+//! a page file is visited at the number of its first segment, so reuse never takes its pages out of a pass;
 //! its bookmark is only a hint, without which a pass begins anew.
 //! Does not: set the pace (the caller gives the budget). Layout: `docs/format/extent.md`.
 
@@ -14,10 +15,10 @@ use hedgerow_env::{BlobName, DiskError, Instant, OpenMode, Phase, Timeslice, Wal
 use hedgerow_protocol::PeriodicScrub;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::codec::{narrow, wide, word};
+use crate::blocking_file::Io;
+use crate::codec::{narrow, wide};
 use crate::extent::{Meta, Place};
-use crate::index::Location;
-use crate::maintenance::referenced;
+use crate::index::{Entry, Location};
 use crate::store::{Inner, ReadError, ScrubReport, Store, StoreError};
 use crate::structures::{self, StructureCursor};
 use crate::verify;
@@ -76,9 +77,8 @@ impl Bookmark {
 /// What the worker remembers between two stretches.
 #[derive(Debug, Default)]
 pub(crate) struct Cursor {
-    ordinal: u32,
-    /// The entries of the bookmark's segment from there on.
-    entries: VecDeque<(u32, BlobName)>,
+    /// The blobs of the bookmark's segment that are still to be verified; `None` before they are listed.
+    names: Option<VecDeque<BlobName>>,
     structures: StructureCursor,
     saved: Option<Instant>,
 }
@@ -108,7 +108,7 @@ impl Window {
             };
         }
         let stored = &self.bytes[narrow(offset - self.offset)..];
-        inner.extents.is_intact(place, meta, stored)
+        inner.extents.is_intact(place, meta, stored).await
     }
 }
 
@@ -143,30 +143,32 @@ async fn save(inner: &Inner) -> Result<(), DiskError> {
     file.write_at(0, vec![bytes.into()]).await
 }
 
-/// The next live entry of the pass. A segment whose names cannot be read now is left to the next pass.
-async fn next(inner: &Inner, cursor: &mut Cursor) -> Option<(u64, u32, BlobName)> {
+/// The next blob of the pass, at its present place. A segment whose names cannot be read now is left to the
+/// next pass.
+async fn next(inner: &Inner, cursor: &mut Cursor) -> Option<(Location, Place, Arc<Meta>)> {
     loop {
         let at = *bookmark(inner);
-        while let Some((ordinal, name)) = cursor.entries.pop_front() {
-            cursor.ordinal = ordinal + 1;
-            if inner.extents.is_live(at.segment, ordinal) {
-                return Some((at.segment, ordinal, name));
+        if let Some(names) = &mut cursor.names {
+            while let Some(name) = names.pop_front() {
+                // The cleaner has verified what it has copied.
+                if let Ok(Some(Entry { meta, location })) = inner.index.get(name, Io::Async).await
+                    && let Some(place) = location.place()
+                    && inner.extents.birth(place.segment) == at.segment
+                {
+                    return Some((location, place, meta));
+                }
             }
+            (cursor.names, bookmark(inner).segment) = (None, at.segment + 1);
+            continue;
         }
-        let found = inner.extents.next_segment(at.segment);
-        let (mut segment, entries) = found.filter(|(number, _)| *number <= at.last_segment)?;
-        if segment != at.segment {
-            cursor.ordinal = 0;
+        let found = inner.extents.born_from(at.segment);
+        let (birth, segments) = found.filter(|(birth, _)| *birth <= at.last_segment)?;
+        let mut names = VecDeque::new();
+        for segment in segments {
+            let live = inner.index.live_entries(segment).await.unwrap_or_default();
+            names.extend(live.into_iter().map(|(_, name)| name));
         }
-        if cursor.ordinal < word(entries) {
-            let mut live = inner.index.live_entries(segment).await.unwrap_or_default();
-            live.retain(|(ordinal, _)| *ordinal >= cursor.ordinal);
-            cursor.entries = live.into();
-        }
-        if cursor.entries.is_empty() {
-            (segment, cursor.ordinal) = (segment + 1, 0);
-        }
-        bookmark(inner).segment = segment;
+        (cursor.names, bookmark(inner).segment) = (Some(names), birth);
     }
 }
 
@@ -183,23 +185,20 @@ async fn read_blobs(
     }
     if bookmark(inner).began_ms == 0 {
         let mut bookmark = bookmark(inner);
-        bookmark.last_segment = inner.extents.progress().segment;
+        bookmark.last_segment = inner.extents.progress().newest_segment();
         bookmark.began_ms = inner.env.wall().0.max(1);
     }
     let (mut suspects, mut window) = (Vec::new(), Window::default());
     let mut slice = Timeslice::new(&inner.env);
     while report.bytes < budget_bytes {
-        let Some((segment, ordinal, name)) = next(inner, cursor).await else {
+        let Some((location, place, meta)) = next(inner, cursor).await else {
             return Ok((suspects, Some(cursor.structures)));
-        };
-        let Some((location, place, meta)) = referenced(inner, segment, ordinal, name).await else {
-            continue;
         };
         report.bytes += meta.entry_bytes();
         bookmark(inner).bytes += meta.entry_bytes();
         if matches!(location, Location::Lost(_)) || !window.shows_intact(inner, place, &meta).await
         {
-            suspects.push(name);
+            suspects.push(meta.name);
         }
         slice.spend_on(narrow(meta.entry_bytes())).await;
     }

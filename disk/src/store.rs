@@ -25,7 +25,7 @@ use crate::admission::Admission;
 use crate::blob_record::{DELETE, PUT, encode_delete, encode_put};
 use crate::blocking_file::{Io, complete};
 use crate::direct::Direct;
-use crate::extent::{CHUNK_BYTES, Extents, Meta, Place, chunk_sums};
+use crate::extent::{CHUNK_BYTES, Extents, Meta, Place, Stream, chunk_sums};
 use crate::incarnation::Tombstones;
 use crate::index::{DiskIndex, Garbage, Index, Location};
 use crate::journal::{
@@ -33,6 +33,7 @@ use crate::journal::{
 };
 use crate::journal_place::witness::{self, Witness};
 use crate::maintenance::{self, Worker};
+use crate::reuse::Reuse;
 use crate::room::{Capacity, Contents, Others, Room, WriteClass};
 use crate::store_config::StoreConfig;
 use crate::superblock::{Superblock, SuperblockError};
@@ -168,6 +169,8 @@ pub struct Usage {
     pub available: u64,
     /// What the files of the pool's other users take: see [`Others`].
     pub others: u64,
+    /// The payload that the cleaner has copied since the pool was opened.
+    pub copied: u64,
 }
 
 /// What one scrub step found.
@@ -189,6 +192,7 @@ pub(crate) struct Inner {
     pub(crate) witness: Witness,
     pub(crate) extents: Arc<Extents>,
     pub(crate) direct: Direct,
+    pub(crate) reuse: Reuse,
     pub(crate) config: StoreConfig,
     pub(crate) index: DiskIndex,
     pub(crate) capacity: Mutex<Capacity>,
@@ -417,6 +421,7 @@ impl Store {
             header,
             sums: chunk_sums(&payload),
             payload_bytes: crate::codec::word(payload.len()),
+            is_paged: false,
         };
         let record = Record {
             stream: StreamTag::BLOBS,
@@ -584,6 +589,7 @@ impl Store {
             is_full: room.is_full(WriteClass::Client, 0),
             available: room.available(WriteClass::Client),
             others: room.capacity.others.used_bytes,
+            copied: inner.admission.all_copied_bytes.load(Ordering::Relaxed),
         }
     }
 
@@ -656,7 +662,8 @@ impl Store {
     pub async fn close(&self) {
         // A flush, compaction or direct write that is under way ends first; none begins afterwards.
         let _worker = self.inner.worker.lock().await;
-        let _turn = self.inner.extents.turn().await;
+        let _fresh = self.inner.extents.turn(Stream::Fresh).await;
+        let _paged = self.inner.extents.turn(Stream::Paged).await;
         self.inner.journal.close().await;
         self.inner.index.close().await;
         witness::close(&self.inner).await;

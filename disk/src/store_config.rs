@@ -10,7 +10,7 @@ use crate::journal::JournalConfig;
 use crate::superblock::JournalGeometry;
 
 /// A small pool has smaller extent segments, so that the cleaner has about so many to choose from, and its
-/// reserve of two is in proportion.
+/// reserve of three is in proportion.
 const SEGMENTS_MIN: u64 = 256;
 /// They still hold a batch of direct writes.
 const SEGMENT_BYTES_MIN: u64 = 8 << 20;

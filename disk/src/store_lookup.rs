@@ -114,13 +114,20 @@ impl Store {
         Some(self.or_stop(self.entry(name))?.meta.payload_bytes)
     }
 
-    /// The file that holds a blob's payload, and where in it that begins, for whoever examines disks. None
-    /// while it is in the journal, or when its copy is known to be damaged. May block.
+    /// As [`Store::byte_place`], of the payload's first byte.
     #[must_use]
     pub fn payload_place(&self, name: BlobName) -> Option<(String, u64)> {
+        self.byte_place(name, 0)
+    }
+
+    /// The file that holds a blob's payload, and where in it the byte `at` of that lies, for whoever examines disks.
+    /// Each 4 KiB of a payload lie together. None while it is in the journal, or when its copy is known to be
+    /// damaged. May block.
+    #[must_use]
+    pub fn byte_place(&self, name: BlobName, at: u64) -> Option<(String, u64)> {
         let entry = self.entry(name).ok()??;
         match entry.location {
-            Location::Extent(place) => Some(self.inner.extents.payload_place(place, &entry.meta)),
+            Location::Extent(place) => self.inner.extents.payload_place(place, &entry.meta, at),
             Location::Journal | Location::Lost(_) => None,
         }
     }

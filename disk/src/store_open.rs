@@ -14,7 +14,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::admission::Admission;
 use crate::codec::narrow;
 use crate::direct::{self, Direct};
-use crate::extent::{Extents, Progress};
+use crate::extent::{ByStream, Extents, Progress};
 use crate::incarnation::Incarnation;
 use crate::index::{DiskIndex, Garbage};
 use crate::journal::{
@@ -100,7 +100,7 @@ impl Store {
             let witness = Witness::begin(placed, &superblock, &journal).await?;
             let start_nonce = superblock.content().starts[&session];
 
-            let noted = Progress::decode(found.note);
+            let noted = ByStream::decode(found.notes);
             let (extents, index, mut replay) =
                 open_extents(env, directory, &config, (&superblock, &journal), noted).await?;
             let (blobs, control): (Vec<_>, Vec<_>) = found
@@ -110,7 +110,7 @@ impl Store {
             replay
                 .journal_records(&index, blobs, &found.damaged)
                 .await?;
-            settle(env, &replay, (&journal, &extents, &index), found.note).await?;
+            settle(env, &replay, (&journal, &extents, &index), noted).await?;
             let recovery = Recovery {
                 damaged_blobs: replay.damaged_blobs(&index),
                 names_lost: replay.names_lost || found.damaged.iter().any(|range| !range.complete),
@@ -125,10 +125,7 @@ impl Store {
             let free_bytes = env.disk().free_bytes(directory).await?;
             let requests = journal.copy_forward_requests(StreamTag::BLOBS);
             let inner = Arc::new(Inner {
-                capacity: Mutex::new(Capacity {
-                    capacity_bytes: config.capacity_bytes.unwrap_or(0),
-                    ..Capacity::default()
-                }),
+                capacity: Mutex::new(Capacity::of(config.capacity_bytes.unwrap_or(0))),
                 admission: Admission::default(),
                 copy_batch_bytes: copy_batch_bytes(env.tuning()).into(),
                 scrubbed: Mutex::default(),
@@ -139,6 +136,7 @@ impl Store {
                 witness,
                 extents,
                 direct: Direct::default(),
+                reuse: crate::reuse::Reuse::default(),
                 index,
                 worker: tokio::sync::Mutex::new(Worker::default()),
                 work: Notify::new(),
@@ -157,7 +155,7 @@ impl Store {
             inner.see_free(free_bytes);
             crate::scrub::load(&inner).await;
             report(&inner, &recovery);
-            let store = Self::start(inner, requests, found.note, replay.unchecked);
+            let store = Self::start(inner, requests, noted, replay.unchecked);
             Ok((store, recovery))
         })
     }
@@ -165,7 +163,7 @@ impl Store {
     fn start(
         inner: Arc<Inner>,
         requests: mpsc::Receiver<CopyForward>,
-        noted: u64,
+        noted: ByStream<Progress>,
         unchecked: Vec<u64>,
     ) -> Self {
         leave_life(&inner);
@@ -197,7 +195,7 @@ async fn open_extents(
     directory: &str,
     config: &StoreConfig,
     (superblock, journal): (&Superblock, &Journal),
-    noted: Progress,
+    noted: ByStream<Progress>,
 ) -> Result<(Arc<Extents>, DiskIndex, Replay), DiskError> {
     let directory = format!("{directory}/extents");
     let (store, witness) = (superblock.store(), superblock.file());
@@ -231,6 +229,10 @@ async fn begin_journal(
         .update(move |content| content.begin_start(session, nonce))
         .await?;
     let (journal, found) = opening.begin(session).await?;
+    if content.feature_level >= hedgerow_protocol::LEVEL_SAFE_DEFAULTS.into() {
+        // The pool may have a segment of any stream, though no frame has told of it.
+        journal.carry_all_notes();
+    }
     if !content.journal_born {
         superblock
             .update(|content| content.journal_born = true)
@@ -244,7 +246,7 @@ async fn settle(
     env: &Env,
     replay: &Replay,
     (journal, extents, index): (&Journal, &Extents, &DiskIndex),
-    noted: u64,
+    noted: ByStream<Progress>,
 ) -> Result<(), StoreError> {
     // Among runs, copies are found only later.
     if replay.has_copies || index.has_runs() {
@@ -373,10 +375,16 @@ async fn open_superblock(
 }
 
 /// A compaction was cut short: as there, what was copied may die when the journal tells of the copies.
-async fn note_copies(journal: &Journal, extents: &Extents, noted: u64) -> Result<(), StoreError> {
-    let progress = extents.progress().encode();
-    if progress > noted {
-        journal.note(progress);
+async fn note_copies(
+    journal: &Journal,
+    extents: &Extents,
+    noted: ByStream<Progress>,
+) -> Result<(), StoreError> {
+    let progress = extents.progress();
+    if progress.is_beyond(noted) {
+        journal.note(progress.encode());
+        // The frame that is being built may have only the first note.
+        journal.noted().await?;
         journal.noted().await?;
     }
     Ok(())

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | a copy of the superblock, a dead map, the dead log | written again from memory |
 //! | a frame of the journal | all live records are copied forward, and the segments are freed |
-//! | an entry header in the open segment | the segment is finished, so that its footer lists the entries |
+//! | an entry header in an open segment | the segment is finished, so that its footer lists the entries |
 //! | a footer | the segment is compacted |
 //! | a run of the index | rebuilt from the footers |
 //!
@@ -226,7 +226,10 @@ fn following(inner: &Inner, step: Step) -> Option<Step> {
     };
     match step {
         Step::Superblock => Some(Step::Frames(inner.journal.first_frame())),
-        Step::Frames(_) => Some(segment_from(0, inner.extents.progress().segment + 1)),
+        Step::Frames(_) => Some(segment_from(
+            0,
+            inner.extents.progress().newest_segment() + 1,
+        )),
         Step::Listing(segment, _) => Some(Step::DeadMap(segment)),
         Step::DeadMap(segment) => Some(segment_from(segment.number + 1, segment.end)),
         Step::DeadLog => run_from(0, inner.index.runs_end()),

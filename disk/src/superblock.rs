@@ -26,8 +26,10 @@ use crate::uncached_file::UncachedFile;
 
 const FILE_NAME: &str = "superblock";
 const MAGIC: u64 = u64::from_le_bytes(*b"HEDGEROW");
+/// The version of a pool that may have cold and paged segments, which an older build does not find.
+const VERSION: u16 = 8;
 /// The version of a pool that may have aligned entries, which an older build takes for damage.
-const VERSION: u16 = 7;
+const VERSION_WITH_ALIGNMENT: u16 = 7;
 /// The version of a first pool whose metadata may be in sorted runs, which an older build takes for lost.
 const VERSION_WITH_SORTED_RUNS: u16 = 6;
 /// The version of a pool whose chunk sums may be made of those of grains, which an older build takes for damage.
@@ -410,7 +412,10 @@ fn encode(sequence: u64, content: &SuperblockContent) -> Result<Bytes, Superbloc
         return Err(SuperblockError::TooLarge { bytes: total });
     }
     let version = match content.values.contains_key(JOURNAL_BINDING_KEY) {
-        _ if content.feature_level >= hedgerow_protocol::LEVEL_READ_MANY.into() => VERSION,
+        _ if content.feature_level >= hedgerow_protocol::LEVEL_SAFE_DEFAULTS.into() => VERSION,
+        _ if content.feature_level >= hedgerow_protocol::LEVEL_READ_MANY.into() => {
+            VERSION_WITH_ALIGNMENT
+        }
         _ if content.feature_level >= hedgerow_protocol::LEVEL_SORTED_RUNS.into() => {
             VERSION_WITH_SORTED_RUNS
         }

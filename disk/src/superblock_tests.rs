@@ -148,14 +148,14 @@ fn a_newer_version_is_refused_by_name() {
     let world = World::new(4);
     reopened(&world).unwrap();
     let mut bytes = encode(2, &content()).unwrap().to_vec();
-    bytes[8] = 8;
+    bytes[8] = 9;
     let end = HEADER_BYTES + encode_body(&content()).len();
     let checksum = xxh3_128(&bytes[..end]);
     bytes[end..end + CHECKSUM_BYTES].copy_from_slice(&checksum.to_le_bytes());
     world.disk().overwrite(PATH, 0, &bytes);
     assert!(matches!(
         reopened(&world),
-        Err(SuperblockError::TooNew { found: 8, .. })
+        Err(SuperblockError::TooNew { found: 9, .. })
     ));
 }
 

@@ -50,7 +50,7 @@ impl Store {
         self.scrub_blob(name).await?;
         let entry = self.inner.entry(name).await?;
         match entry.location.place() {
-            Some(place) => self.inner.extents.evict(place).await,
+            Some(place) => self.inner.extents.evict(place, &entry.meta).await,
             None => self.inner.journal.evict(entry.meta.origin).await,
         }
         Ok(())
@@ -95,7 +95,7 @@ async fn check_again(inner: Arc<Inner>, name: BlobName) -> Result<(), ReadError>
 
 /// Makes an entry that was marked damaged, and is sound on the drive, readable again.
 async fn clear_mark(inner: &Inner, meta: &Meta, place: Place) {
-    inner.extents.evict(place).await;
+    inner.extents.evict(place, meta).await;
     let (from, to) = (Location::Lost(Some(place)), Location::Extent(place));
     // Nothing becomes garbage: whoever has replaced the blob meanwhile has seen to the entry.
     let relocate = |index: &mut Index| index.relocate(meta.name, meta.origin, from, to);

@@ -25,15 +25,15 @@ use hedgerow_disk::{Recovery, Store, StoreError};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{ClusterId, Env, HaltReason, NodeId, StoreId, event};
 use hedgerow_net::{Rpc, StoreStamp};
-use hedgerow_protocol::{PoolChanges, Roles, StoreRecord, decode};
+use hedgerow_protocol::{PoolChanges, Residence, Roles, StoreRecord, decode};
 
 pub(crate) use self::changes::NO_SPARE_DRIVE;
 pub(crate) use self::list::Listed;
 pub(crate) use self::opening::follow_recovery;
 use self::opening::{Opener, Opening, telling};
-use crate::config::NodeConfig;
 use crate::config::flash::PoolFlash;
 use crate::config::options::Takeover;
+use crate::config::{NodeConfig, StoreScale};
 use crate::error::{self, NodeError};
 use crate::marker::{MARKER_FILE, Marker};
 
@@ -253,6 +253,20 @@ impl Stores {
     pub(crate) async fn note_level(&self, feature_level: u16) -> u16 {
         level::note(&self.system, feature_level).await;
         self.seen_level()
+    }
+
+    /// Lets the pools use what feature level 25 has brought. Call it once that was recorded.
+    pub(crate) fn use_streams(&self) {
+        // A simulation has few pools on flash, and a page file is as correct on any drive.
+        let is_simulated = matches!(
+            self.config.scale,
+            StoreScale::Simulation | StoreScale::Extreme(_)
+        );
+        for pool in self.lock().iter() {
+            if let Some(store) = pool.store() {
+                store.use_streams(pool.listed.config.residence == Residence::Flash || is_simulated);
+            }
+        }
     }
 
     /// The highest level that was recorded; 0 if none was.

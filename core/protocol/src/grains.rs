@@ -420,6 +420,21 @@ impl BlobHeader {
             let dead = dead.fold(GrainMask::NONE, |all, (grain, _)| all.with(grain.mask));
             units.push(record.trim(stored, dead, &mut output));
         }
+        payload.is_empty().then(|| (self.with_units(units), output))
+    }
+
+    /// This copy without the `dead` units. Its payload is that of the others.
+    #[must_use]
+    pub fn without_units(&self, dead: &[u16]) -> Self {
+        let mut units = self.units.clone();
+        for unit in dead {
+            units[usize::from(*unit)] = UnitRecord::TRIMMED;
+        }
+        self.with_units(units)
+    }
+
+    /// This copy with what is left of its units.
+    fn with_units(&self, units: Vec<UnitRecord>) -> Self {
         let mut moved = self.ranges();
         moved.retain(|range| {
             let grains = GrainMask::of_blocks(range.unit_offset_blocks.into(), range.blocks);
@@ -430,12 +445,11 @@ impl BlobHeader {
         if moved.len() > crate::MOVED_MAX {
             moved.clear();
         }
-        let header = Self {
+        Self {
             units,
             moved,
             ..*self
-        };
-        payload.is_empty().then_some((header, output))
+        }
     }
 
     /// Whether both can be copies of one blob, whatever either has lost.

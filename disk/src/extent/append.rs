@@ -1,26 +1,24 @@
-//! How flush, compaction and direct writes share the open segment.
+//! How entries are appended to the open segments.
 //!
-//! They take turns. With direct writes on, the segment is written past the page cache and read
+//! Those who share a stream take turns. With direct writes on, the segment is written past the page cache and read
 //! through it: the kernel drops clean pages that a direct write covers, and there are no dirty ones.
 //!
-//! Invariants: syncs of the open segment never overlap; after a failed write or sync nothing more is
-//! appended; a batch's writes have all ended when its outcome is returned.
+//! Invariants: syncs of an open segment never overlap; after a failed write or sync nothing more is
+//! appended to it; a batch's writes have all ended when its outcome is returned.
 //! Does not: lay entries out (`run` does).
 
 use std::pin::pin;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{Either, OptionFuture, join, select};
 use futures_util::{StreamExt, stream};
 use hedgerow_env::mutants::{Mutant, active};
-use hedgerow_env::{DiskError, File, OpenMode};
+use hedgerow_env::{DiskError, File};
 
-use super::format::{BATCH_ALIGNMENT, DATA_AT, segment_path};
+use super::format::{BATCH_ALIGNMENT, DATA_AT};
 use super::run::Run;
-use super::{Extents, Outgoing, Place};
+use super::{Extents, Outgoing, Place, Stream};
 use crate::codec::{align_up, narrow, wide};
-use crate::descriptors;
 
 /// About the size of one write of a batch. Devices split larger ones anyway.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
@@ -29,25 +27,41 @@ const PIECES_PER_SEGMENT: u64 = 8;
 /// Writes of one batch in flight: enough for an SSD, and each may need an aligned buffer.
 const WRITES_IN_FLIGHT: usize = 4;
 
-/// The exclusive right to write to the open segment. It holds the failure that ended appends.
-pub(crate) type Turn<'a> = tokio::sync::MutexGuard<'a, Option<DiskError>>;
+/// The exclusive right to write to the open segment of a stream.
+pub(crate) struct Turn<'a> {
+    stream: Stream,
+    /// What has ended appends.
+    failure: tokio::sync::MutexGuard<'a, Option<DiskError>>,
+}
+
+impl Turn<'_> {
+    /// Fails if an earlier write or sync has.
+    pub(crate) fn check(&self) -> Result<(), DiskError> {
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+}
 
 impl Extents {
-    /// Waits until nobody else writes to the open segment.
-    pub(crate) async fn turn(&self) -> Turn<'_> {
-        self.turn.lock().await
+    /// Waits until nobody else writes to the open segment of `stream`.
+    pub(crate) async fn turn(&self, stream: Stream) -> Turn<'_> {
+        let failure = self.turns[stream].lock().await;
+        Turn { stream, failure }
     }
 
     /// Writes and syncs a batch, as far as it goes. The places are of the batch's first entries, which
     /// are stored whatever became of the rest: the caller refers to them, or nobody ever frees them.
-    pub(crate) async fn append(&self, batch: &[Outgoing]) -> (Vec<Place>, Result<(), DiskError>) {
-        let turn = &mut self.turn().await;
+    pub(crate) async fn append(
+        &self,
+        stream: Stream,
+        batch: &[Outgoing],
+    ) -> (Vec<Place>, Result<(), DiskError>) {
+        let turn = &mut self.turn(stream).await;
         let mut places = Vec::with_capacity(batch.len());
-        if let Some(failure) = turn.as_ref() {
-            return (places, Err(failure.clone()));
+        if let Err(failure) = turn.check() {
+            return (places, Err(failure));
         }
         while let Some(rest) = batch.get(places.len()..).filter(|rest| !rest.is_empty()) {
-            match self.write_run(rest, true).await {
+            match self.write_run(stream, rest, true).await {
                 Ok(run) => places.extend(self.record(run)),
                 Err(error) => return (places, Err(remember(turn, error))),
             }
@@ -62,12 +76,10 @@ impl Extents {
         turn: &mut Turn<'_>,
         batch: &[Outgoing],
     ) -> Result<Run, DiskError> {
-        if let Some(failure) = turn.as_ref() {
-            return Err(failure.clone());
-        }
+        turn.check()?;
         // One piece is written and synced by one call.
         let sync = batch.len() == 1 && !active(Mutant::DirectBlobNotSynced);
-        let written = self.write_run(batch, sync).await;
+        let written = self.write_run(turn.stream, batch, sync).await;
         written.map_err(|error| remember(turn, error))
     }
 
@@ -92,7 +104,7 @@ impl Extents {
         };
         let mut following = match (synced, written) {
             // Also if the disk is full: later entries must not be overwritten only in part.
-            (Err(error), Some(_)) => return Err(turn.insert(error).clone()),
+            (Err(error), Some(_)) => return Err(turn.failure.insert(error).clone()),
             (Err(error), None) => return Err(remember(turn, error)),
             (_, Some(Err(error))) if !is_full(&error) => return Err(remember(turn, error)),
             (_, written) => written.and_then(Result::ok),
@@ -103,27 +115,35 @@ impl Extents {
         Ok((self.record(run), following))
     }
 
-    /// Writes the footer of segment `number`, if that is the open one. Returns whether it was.
-    pub(super) async fn finish_if_open(&self, number: u64) -> Result<bool, DiskError> {
-        let mut turn = self.turn().await;
-        if let Some(failure) = turn.as_ref() {
-            return Err(failure.clone());
-        }
-        if self.state().open.as_ref().map(|open| open.number) != Some(number) {
+    /// Writes the footer of segment `number`, if that is open. Returns whether it was.
+    pub(crate) async fn finish_if_open(&self, number: u64) -> Result<bool, DiskError> {
+        let stream = self.state().kind(number).stream();
+        let mut turn = self.turn(stream).await;
+        turn.check()?;
+        if self.open_number(stream) != Some(number) {
             return Ok(false);
         }
-        let finished = self.finish_open().await;
+        let finished = self.finish_open(stream).await;
         finished.map_err(|error| remember(&mut turn, error))?;
         Ok(true)
     }
 
-    async fn write_run(&self, batch: &[Outgoing], sync: bool) -> Result<Run, DiskError> {
-        let (first, meta) = (self.place_from(DATA_AT, &batch[0]), &batch[0].meta);
-        let number = self.open_segment(first.entry_bytes(meta)).await?;
-        self.write(self.lay_out(number, first, batch), sync).await
+    pub(crate) fn open_number(&self, stream: Stream) -> Option<u64> {
+        self.state().open[stream].as_ref().map(|open| open.number)
     }
 
-    async fn write(&self, mut run: Run, sync: bool) -> Result<Run, DiskError> {
+    async fn write_run(
+        &self,
+        stream: Stream,
+        batch: &[Outgoing],
+        sync: bool,
+    ) -> Result<Run, DiskError> {
+        let (first, meta) = (self.place_from(DATA_AT, &batch[0]), &batch[0].meta);
+        self.open_segment(stream, first.entry_bytes(meta)).await?;
+        self.write(self.lay_out(stream, batch), sync).await
+    }
+
+    pub(super) async fn write(&self, mut run: Run, sync: bool) -> Result<Run, DiskError> {
         let parts = std::mem::take(&mut run.parts);
         let syncs = sync && !active(Mutant::ExtentUnsynced);
         self.write_batch(&*run.file, run.start, parts, syncs)
@@ -134,16 +154,6 @@ impl Extents {
 
     pub(super) fn is_direct(&self) -> bool {
         self.env.tuning().direct_blob_bytes.is_some()
-    }
-
-    /// Creates the file of a new segment.
-    pub(super) async fn create_file(&self, number: u64) -> Result<Arc<dyn File>, DiskError> {
-        if !self.is_direct() {
-            return self.open_file(number, OpenMode::Create).await;
-        }
-        let path = segment_path(&self.directory, number);
-        let open = || self.env.disk().open_direct(&path, OpenMode::Create);
-        descriptors::retry(&self.env, open, || self.close_idle_files()).await
     }
 
     /// Writes the parts of a batch from `start` on, and syncs them.
@@ -164,7 +174,7 @@ impl Extents {
                     Err(returned) => *parts = returned,
                 }
             }
-            write_pieces(file, start, pieces).await?;
+            write_pieces(file, start, pieces, WRITES_IN_FLIGHT).await?;
         } else {
             file.write_at(start, parts).await?;
         }
@@ -180,10 +190,9 @@ impl Extents {
     ) -> Result<(), DiskError> {
         let writer = || self.state().segments[&number].writer.clone();
         if self.is_direct() && writer().is_some() {
-            let mut turn = self.turn().await;
-            if let Some(failure) = turn.as_ref() {
-                return Err(failure.clone());
-            }
+            let stream = self.state().kind(number).stream();
+            let mut turn = self.turn(stream).await;
+            turn.check()?;
             if let Some(file) = writer() {
                 let written = write_and_sync(&*file, offset, bytes).await;
                 return written.map_err(|error| remember(&mut turn, error));
@@ -194,13 +203,14 @@ impl Extents {
     }
 }
 
-async fn write_pieces(
+pub(super) async fn write_pieces(
     file: &dyn File,
     start: u64,
     pieces: Vec<(u64, Vec<Bytes>)>,
+    in_flight: usize,
 ) -> Result<(), DiskError> {
     let writes = stream::iter(pieces).map(|(offset, parts)| file.write_at(start + offset, parts));
-    let outcomes: Vec<_> = writes.buffer_unordered(WRITES_IN_FLIGHT).collect().await;
+    let outcomes: Vec<_> = writes.buffer_unordered(in_flight).collect().await;
     // A failed device must not pass for a full one.
     let failures = outcomes.into_iter().filter_map(Result::err);
     failures.min_by_key(is_full).map_or(Ok(()), Err)
@@ -216,9 +226,9 @@ fn is_full(error: &DiskError) -> bool {
 }
 
 /// The next in turn may run before the pool has stopped, and must not retry a failed sync.
-fn remember(turn: &mut Turn<'_>, error: DiskError) -> DiskError {
+pub(super) fn remember(turn: &mut Turn<'_>, error: DiskError) -> DiskError {
     if !is_full(&error) {
-        **turn = Some(error.clone());
+        *turn.failure = Some(error.clone());
     }
     error
 }

@@ -12,6 +12,7 @@ use hedgerow_env::mutants::{Mutant, active};
 
 use super::format::{DEAD_SLOT_AT, DEAD_SLOT_BYTES, decode_dead, encode_meta};
 use super::open::read_footer;
+use super::pages::Route;
 use super::segment::Segment;
 use super::{Extents, FetchError, Footer, Found, Meta, Place, chunks_match};
 use crate::codec::{narrow, wide};
@@ -43,24 +44,38 @@ impl Extents {
     pub(crate) async fn verify(&self, place: Place, meta: &Meta) -> Result<(), FetchError> {
         let span = place.offset..place.offset + place.entry_bytes(meta);
         let stored = self.read_uncached(place.segment, span).await?;
-        let is_intact = self.is_intact(place, meta, &stored);
+        let is_intact = self.is_intact(place, meta, &stored).await;
         is_intact.then_some(()).ok_or(FetchError::Damaged)
     }
 
-    /// Whether `stored` begins with the whole entry at `place`.
-    pub(crate) fn is_intact(&self, place: Place, meta: &Meta, stored: &[u8]) -> bool {
+    /// Whether `stored` begins with the whole entry at `place`, and the drive has the pages of a paged one.
+    pub(crate) async fn is_intact(&self, place: Place, meta: &Meta, stored: &[u8]) -> bool {
+        if !stored.starts_with(&encode_meta(self.store, place, meta)) {
+            return false;
+        }
+        if place.is_paged {
+            let route = match active(Mutant::BlobCheckReadsCache) {
+                true => Route::Cache,
+                false => Route::Drive,
+            };
+            let all = 0..narrow(meta.payload_bytes.into());
+            let pages = self.read_paged((place, meta), all, route).await;
+            return pages.is_ok_and(|pages| meta.pages_match(0, &pages));
+        }
         let payload = stored.get(narrow(place.head_bytes(meta))..narrow(place.entry_bytes(meta)));
-        stored.starts_with(&encode_meta(self.store, place, meta))
-            && payload.is_some_and(|payload| chunks_match(payload, &meta.sums))
+        payload.is_some_and(|payload| chunks_match(payload, &meta.sums))
     }
 
     /// Drops the entry at `place` from the page cache.
-    pub(crate) async fn evict(&self, place: Place) {
+    pub(crate) async fn evict(&self, place: Place, meta: &Meta) {
         let Ok(_pin) = self.pin(place.segment) else {
             return;
         };
         if let Ok(file) = self.file(place.segment).await {
-            file.evict(place.offset, narrow(place.bytes.into())).await;
+            file.evict(place.offset, narrow(place.span_bytes())).await;
+        }
+        if place.is_paged {
+            self.evict_pages(place, meta).await;
         }
     }
 
@@ -141,9 +156,12 @@ impl Extents {
             return None;
         }
         // While its footer is being written, a segment is neither open nor finished.
-        let _turn = self.turn().await;
+        let stream = self.state().kind(number).stream();
+        let _turn = self.turn(stream).await;
         let state = self.state();
-        let open = state.open.as_ref().filter(|open| open.number == number)?;
+        let open = state.open[stream]
+            .as_ref()
+            .filter(|open| open.number == number)?;
         let part = &open.footer[from..open.footer.len().min(from + FOOTER_PART_BYTES)];
         let part = Footer {
             store: self.store,
@@ -157,7 +175,7 @@ impl Extents {
         Some((headers, open.footer.len()))
     }
 
-    /// Makes what [`Extents::check_listing`] found damaged unnecessary. The open segment gets its footer from
+    /// Makes what [`Extents::check_listing`] found damaged unnecessary. An open segment gets its footer from
     /// memory, and a finished one is marked for compaction. The caller holds the worker.
     pub(crate) async fn replace_listing(&self, number: u64) -> Result<(), DiskError> {
         if !self.finish_if_open(number).await? {

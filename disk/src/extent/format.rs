@@ -34,6 +34,10 @@ pub(crate) const BATCH_ALIGNMENT: u64 = 4096;
 pub(crate) const ENTRY_ALIGNMENT: u64 = 64;
 /// Payloads are checksummed in chunks of this size: a partial read verifies what it returns.
 pub(crate) const CHUNK_BYTES: usize = 16 * 1024;
+/// What a page file consists of.
+pub(crate) const PAGE_BYTES: usize = GRAIN_BYTES as usize;
+/// The bits of a paged entry's sum that are its page's number instead.
+const PAGE_NUMBER: u64 = u16::MAX as u64;
 /// Bytes of an entry before its chunk sums.
 pub(crate) const ENTRY_FIXED_BYTES: usize = 60 + NAME_BYTES;
 const ENTRY_CHECKSUM_AT: usize = 8;
@@ -90,11 +94,44 @@ pub(crate) struct Meta {
     pub(crate) origin: Position,
     /// The owner's header.
     pub(crate) header: Bytes,
+    /// One for each chunk; of a paged entry, for each page.
     pub(crate) sums: Vec<u64>,
     pub(crate) payload_bytes: u32,
+    /// The payload is in the segment's page file.
+    pub(crate) is_paged: bool,
+}
+
+/// How many sums an entry has.
+pub(crate) fn sum_count(payload_bytes: u32, is_paged: bool) -> u32 {
+    payload_bytes.div_ceil(word(if is_paged { PAGE_BYTES } else { CHUNK_BYTES }))
 }
 
 impl Meta {
+    /// The same blob in `pages`, which have these checksums.
+    pub(crate) fn in_pages(&self, sums: &[u64], pages: impl Iterator<Item = u16>) -> Self {
+        let sums = sums.iter().zip(pages);
+        Self {
+            header: self.header.clone(),
+            sums: sums
+                .map(|(sum, page)| sum & !PAGE_NUMBER | u64::from(page))
+                .collect(),
+            is_paged: true,
+            ..*self
+        }
+    }
+
+    /// The numbers of a paged entry's pages, in the payload's order.
+    pub(crate) fn pages(&self) -> impl Iterator<Item = u16> {
+        (self.sums.iter()).map(|sum| u16::try_from(sum & PAGE_NUMBER).expect("it has 16 bits"))
+    }
+
+    /// Whether `bytes` of a paged entry, from its page `first` on, have their checksums.
+    pub(crate) fn pages_match(&self, first: usize, bytes: &[u8]) -> bool {
+        let mut pairs = bytes.chunks(PAGE_BYTES).zip(&self.sums[first..]);
+        pairs.all(|(page, sum)| (checksum(page) ^ sum) & !PAGE_NUMBER == 0)
+            || active(Mutant::DigestUnchecked)
+    }
+
     /// Bytes of the encoded form.
     pub(crate) fn encoded_bytes(&self) -> usize {
         ENTRY_FIXED_BYTES + self.sums.len() * 8 + self.header.len()
@@ -122,16 +159,23 @@ pub(crate) struct Place {
     pub(crate) ordinal: u32,
     /// The entry's first byte in the segment file.
     pub(crate) offset: u64,
-    /// Of the whole entry, with its alignment.
+    /// Of the whole entry, with its alignment and its pages.
     pub(crate) bytes: u32,
     pub(crate) payload_bytes: u32,
     /// The number of its first grain within the segment; 0 if it can only die whole.
     pub(crate) first_grain: u16,
     /// Zeros follow its header, up to a multiple of [`BATCH_ALIGNMENT`] within the entry.
     pub(crate) is_aligned: bool,
+    /// See [`Meta::is_paged`].
+    pub(crate) is_paged: bool,
 }
 
 impl Place {
+    /// What it takes of the segment's file.
+    pub(crate) fn span_bytes(self) -> u64 {
+        u64::from(self.bytes) - u64::from(self.is_paged) * u64::from(self.payload_bytes)
+    }
+
     /// Its ordinal and its first grain, as they are stored.
     pub(crate) fn numbers(self) -> u32 {
         self.ordinal | u32::from(self.first_grain) << u16::BITS
@@ -147,13 +191,15 @@ impl Place {
             payload_bytes: meta.payload_bytes,
             first_grain: 0,
             is_aligned: false,
+            is_paged: meta.is_paged,
         }
     }
 
     /// The place of the same entry, if that is aligned.
     pub(crate) fn aligned_if(self, is_aligned: bool, meta: &Meta) -> Self {
         let mut place = Self { is_aligned, ..self };
-        let bytes = align_up(place.entry_bytes(meta), ENTRY_ALIGNMENT);
+        let bytes = place.head_bytes(meta) + u64::from(meta.payload_bytes);
+        let bytes = align_up(bytes, ENTRY_ALIGNMENT);
         place.bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         place
     }
@@ -169,9 +215,9 @@ impl Place {
         self.offset + self.head_bytes(meta)
     }
 
-    /// Bytes of the entry up to the end of its payload.
+    /// Bytes of the entry in the segment's file, without the zeros at its end.
     pub(crate) fn entry_bytes(self, meta: &Meta) -> u64 {
-        self.head_bytes(meta) + u64::from(meta.payload_bytes)
+        self.head_bytes(meta) + u64::from(!self.is_paged) * u64::from(meta.payload_bytes)
     }
 }
 
@@ -179,6 +225,8 @@ impl Place {
 const FLAG_BAD: u16 = 1;
 /// See [`Place::is_aligned`].
 const FLAG_ALIGNED: u16 = 2;
+/// See [`Meta::is_paged`].
+const FLAG_PAGED: u16 = 4;
 
 /// The bytes of an entry before its payload.
 pub(crate) fn encode_meta(store: StoreId, place: Place, meta: &Meta) -> Vec<u8> {
@@ -187,11 +235,14 @@ pub(crate) fn encode_meta(store: StoreId, place: Place, meta: &Meta) -> Vec<u8> 
 
 /// As [`encode_meta`], for a footer: `bad` is remembered, lest the payload be believed later.
 pub(crate) fn encode_flagged(store: StoreId, place: Place, meta: &Meta, bad: bool) -> Vec<u8> {
+    let flags = (u16::from(bad) * FLAG_BAD)
+        | (u16::from(place.is_aligned) * FLAG_ALIGNED)
+        | (u16::from(meta.is_paged) * FLAG_PAGED);
     let mut writer = Writer::with_capacity(meta.encoded_bytes());
     writer
         .u32(ENTRY_MAGIC)
         .u16(VERSION)
-        .u16((u16::from(bad) * FLAG_BAD) | (u16::from(place.is_aligned) * FLAG_ALIGNED))
+        .u16(flags)
         .u32(0)
         .u32(place.numbers())
         .u64(store.0)
@@ -226,12 +277,12 @@ pub(crate) fn decode_meta(store: StoreId, segment: u64, bytes: &[u8]) -> Option<
     let offset = reader.u64()?;
     let origin = Position(reader.u64()?);
     let name = reader.name()?;
-    let (header_bytes, payload_bytes, sum_count) = (reader.u32()?, reader.u32()?, reader.u32()?);
-    let chunk = word(CHUNK_BYTES);
-    if sum_count != payload_bytes.div_ceil(chunk) {
+    let (header_bytes, payload_bytes, count) = (reader.u32()?, reader.u32()?, reader.u32()?);
+    let is_paged = flags & FLAG_PAGED != 0;
+    if count != sum_count(payload_bytes, is_paged) {
         return None;
     }
-    let mut sums_reader = Reader(reader.take(narrow(u64::from(sum_count)).checked_mul(8)?)?);
+    let mut sums_reader = Reader(reader.take(narrow(u64::from(count)).checked_mul(8)?)?);
     let header = reader.take(narrow(u64::from(header_bytes)))?;
     let length = bytes.len() - reader.0.len();
     let mut hasher = crc32fast::Hasher::new();
@@ -251,6 +302,7 @@ pub(crate) fn decode_meta(store: StoreId, segment: u64, bytes: &[u8]) -> Option<
         header: Bytes::copy_from_slice(header),
         sums,
         payload_bytes,
+        is_paged,
     };
     let place = Place {
         first_grain,
@@ -378,16 +430,6 @@ pub(crate) fn verify_footer(entries: &[u8], trailer: &[u8]) -> Option<u64> {
     let (covered, checksum) = trailer.split_at_checked(TRAILER_BYTES - 8)?;
     let checksum = Reader(checksum).u64()?;
     (checksum == checksum_of(entries, covered)).then_some(checksum)
-}
-
-/// The name of a segment's file.
-pub(crate) fn segment_path(directory: &str, segment: u64) -> String {
-    format!("{directory}/{segment:016x}.extent")
-}
-
-/// The number of the segment in a file's name.
-pub(crate) fn segment_number(name: &str) -> Option<u64> {
-    u64::from_str_radix(name.strip_suffix(".extent")?, 16).ok()
 }
 
 #[cfg(test)]

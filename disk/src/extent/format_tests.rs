@@ -24,6 +24,7 @@ fn meta() -> Meta {
         header: Bytes::from_static(b"owner"),
         sums: chunk_sums(b"payload"),
         payload_bytes: 7,
+        is_paged: false,
     }
 }
 
@@ -35,6 +36,7 @@ const PLACE: Place = Place {
     payload_bytes: 7,
     first_grain: 0,
     is_aligned: false,
+    is_paged: false,
 };
 
 #[test]

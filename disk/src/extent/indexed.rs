@@ -11,10 +11,10 @@ use bytes::Bytes;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BlobName, DiskError, File, OpenMode, StoreId, event};
 
-use super::format::{TRAILER_BYTES, decode_meta, encode_flagged, footer_checksum, segment_path};
+use super::format::{TRAILER_BYTES, decode_meta, encode_flagged, footer_checksum};
 use super::open::{read_dead, read_footer, read_scanned};
 use super::segment::{Segment, Size, Summary};
-use super::{Extents, FetchError, Found, Progress};
+use super::{ByStream, Extents, FetchError, Found, Progress};
 use crate::blocking_file::{self, Io};
 use crate::codec::{narrow, wide};
 use crate::read_around::Around;
@@ -75,7 +75,7 @@ impl Extents {
     }
 
     pub(crate) fn path(&self, segment: u64) -> String {
-        segment_path(&self.directory, segment)
+        self.state().kind(segment).path(&self.directory, segment)
     }
 
     /// Opens a segment by its dead map alone. Returns its live entries and an estimate of their payload,
@@ -83,9 +83,10 @@ impl Extents {
     pub(crate) async fn open_indexed(
         &self,
         summary: Summary,
-        noted: Progress,
+        noted: ByStream<Progress>,
     ) -> Result<Option<(i64, i64)>, DiskError> {
         let number = summary.number;
+        let noted = self.noted_for(number, noted);
         let logged = self.take_logged(number).filter(|_| number < noted.segment);
         if let Some(segment) = logged.and_then(|map| Segment::from_summary(summary.clone(), map)) {
             return Ok(Some(self.add_indexed(number, segment)));
@@ -149,9 +150,9 @@ impl Extents {
         if let Some(footer) = footer.filter(|footer| footer.checksum == checksum) {
             return Ok(footer);
         }
-        let mut state = self.state();
         let mark = |segment: &mut Segment| std::mem::replace(&mut segment.is_unsound, true);
-        if !state.change(number, mark).ok_or(FetchError::Moved)? {
+        let was_unsound = self.state().change(number, mark);
+        if !was_unsound.ok_or(FetchError::Moved)? {
             let path = self.path(number);
             event!(
                 self.env,
@@ -273,10 +274,16 @@ impl Extents {
         self.state().segments.get(&number)?.live_entries()
     }
 
-    /// Heap bytes of the table of segments and of the open segment's footer.
+    /// Heap bytes of the table of segments and of the open segments' footers.
     pub(crate) fn table_bytes(&self) -> u64 {
         let state = self.state();
-        let footer = state.open.as_ref().map_or(0, |open| open.footer.capacity());
-        wide(footer + state.segments.values().map(Segment::bytes).sum::<usize>())
+        let footers = state
+            .open
+            .0
+            .iter()
+            .flatten()
+            .map(|open| open.footer.capacity());
+        let segments = state.segments.values().map(Segment::bytes);
+        wide(footers.chain(segments).sum::<usize>())
     }
 }

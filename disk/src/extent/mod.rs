@@ -1,11 +1,11 @@
 //! The extent store of a pool: blobs in large segments that are written front to back.
 //!
 //! A batch is written, synced and only then indexed. A finished segment ends in a footer from which
-//! the index is rebuilt; the one unfinished segment is scanned and verified, then finished, at
+//! the index is rebuilt; the unfinished ones, one for each [`Stream`], are scanned and verified, then finished, at
 //! open. Which entries are dead is a small map in the segment itself, kept twice and written
 //! alternately.
 //!
-//! Invariants: durable bytes are never overwritten except dead maps; a segment's file is removed
+//! Invariants: durable bytes are never overwritten except dead maps and dead pages (`pages`); a segment's file is removed
 //! only when all its entries are dead or moved and no read pins it; a full disk costs no entry that
 //! was written before it was met, and no file is made that is known not to fit; the number of open
 //! files does not grow with the number of segments.
@@ -15,14 +15,17 @@
 mod append;
 mod check;
 mod dead_log;
+mod files;
 pub(crate) mod format;
 mod indexed;
 mod open;
 mod open_files;
+mod pages;
 mod ranks;
 mod run;
 mod segment;
 mod spares;
+mod streams;
 mod trims;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,23 +35,24 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use hedgerow_env::{DiskError, Env, File, OpenMode, Phase, StoreId};
+use hedgerow_env::{DiskError, Env, File, OpenMode, StoreId};
 
-use self::format::{
-    BATCH_ALIGNMENT, DATA_AT, TRAILER_BYTES, encode_dead, encode_footer, encode_segment_header,
-    footer_checksum, segment_path,
-};
+use self::format::encode_dead;
 pub(crate) use self::format::{
-    CHUNK_BYTES, DEAD_SLOT_AT, Found, Meta, Place, chunk_sums, chunk_sums_of_grains, chunks_match,
+    CHUNK_BYTES, DEAD_SLOT_AT, Found, Meta, PAGE_BYTES, Place, chunk_sums, chunk_sums_of_grains,
+    chunks_match, sum_count,
 };
 pub(crate) use self::indexed::{Footer, SegmentLoad};
 pub(crate) use self::open::Listing;
 use self::open_files::OpenFiles;
+use self::pages::{Holes, Route};
 use self::ranks::{Rank, Ranks};
 use self::segment::Segment;
 pub(crate) use self::segment::{Size, Summary};
+use self::streams::Kind;
+pub(crate) use self::streams::{ByStream, Progress, Stream};
 use self::trims::GrainNumbers;
-use crate::codec::{align_up, narrow, wide};
+use crate::codec::{narrow, wide};
 use crate::descriptors;
 
 /// A pool keeps open at most one in so many of the process's descriptors: four pools take a
@@ -71,6 +75,8 @@ pub struct ExtentConfig {
     pub compact_dead_percent_when_full: u64,
     /// How many segment files stay open; fewer when the process has a low descriptor limit.
     pub open_segments_max: usize,
+    /// A pool with so many page files reuses their dead pages even while it has room for another.
+    pub page_files_enough: usize,
 }
 
 impl Default for ExtentConfig {
@@ -81,6 +87,7 @@ impl Default for ExtentConfig {
             compact_dead_percent_when_full: 5,
             // 256 GiB of data. A miss costs one more system call.
             open_segments_max: 4096,
+            page_files_enough: usize::MAX,
         }
     }
 }
@@ -92,6 +99,7 @@ impl ExtentConfig {
         Self {
             segment_bytes: 256 << 10,
             open_segments_max: 2,
+            page_files_enough: 1,
             ..Self::default()
         }
     }
@@ -112,6 +120,26 @@ pub(crate) struct Outgoing {
     pub(crate) grains: usize,
     /// False for a copy of an entry that is not aligned: cleaning must not make it larger.
     pub(crate) may_align: bool,
+    /// The checksum of each page, if it is to go into a page file.
+    pub(crate) page_sums: Vec<u64>,
+}
+
+impl Outgoing {
+    /// A blob whose payload follows its header.
+    pub(crate) fn inline(meta: Meta, payload: Bytes, grains: usize, may_align: bool) -> Self {
+        Self {
+            meta,
+            payload,
+            grains,
+            may_align,
+            page_sums: Vec::new(),
+        }
+    }
+
+    /// What a segment has of a paged blob.
+    pub(crate) fn head(meta: Meta, grains: usize) -> Self {
+        Self::inline(meta, Bytes::new(), grains, false)
+    }
 }
 
 /// Why stored bytes could not be returned.
@@ -128,29 +156,6 @@ pub(crate) enum FetchError {
     Disk(#[from] DiskError),
 }
 
-/// How far entries were appended: what the journal notes before it lets their first copies go.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(crate) struct Progress {
-    pub(crate) segment: u64,
-    /// Of that segment.
-    pub(crate) entries: u64,
-}
-
-impl Progress {
-    const SEGMENT: u64 = 1 << 20;
-
-    pub(crate) fn encode(self) -> u64 {
-        self.segment * Self::SEGMENT + self.entries
-    }
-
-    pub(crate) fn decode(note: u64) -> Self {
-        Self {
-            segment: note / Self::SEGMENT,
-            entries: note % Self::SEGMENT,
-        }
-    }
-}
-
 struct Open {
     number: u64,
     /// Where the next batch begins.
@@ -158,10 +163,16 @@ struct Open {
     /// The encoded entries so far: the footer's contents.
     footer: Vec<u8>,
     grains: GrainNumbers,
+    /// Of a paged segment that this start has begun.
+    holes: Option<Holes>,
 }
 
 struct State {
     segments: BTreeMap<u64, Segment>,
+    /// Of those that are not fresh. While the pool opens, also of those that are only listed.
+    kinds: BTreeMap<u64, Kind>,
+    /// The numbers of the segments, each behind its [`Kind::birth`].
+    by_birth: BTreeSet<(u64, u64)>,
     ranks: Ranks,
     /// The segments whose dead map changed since it was written.
     dirty: BTreeSet<u64>,
@@ -175,7 +186,11 @@ struct State {
     overestimate_bytes: i64,
     files: OpenFiles,
     spares: spares::Spares,
-    open: Option<Open>,
+    open: ByStream<Option<Open>>,
+    /// How far entries were appended and synced.
+    progress: ByStream<Progress>,
+    /// The last segment of each stream that was listed or noted when the pool opened.
+    last_listed: ByStream<u64>,
     next_number: u64,
     /// There is a note that names were lost.
     names_lost: bool,
@@ -184,28 +199,54 @@ struct State {
 }
 
 impl State {
-    fn add(&mut self, number: u64, segment: Segment) {
+    fn kind(&self, number: u64) -> Kind {
+        self.kinds.get(&number).copied().unwrap_or_default()
+    }
+
+    fn set_kind(&mut self, number: u64, kind: Kind) {
+        match kind {
+            Kind::Fresh => self.kinds.remove(&number),
+            Kind::Cold | Kind::Paged(_) => self.kinds.insert(number, kind),
+        };
+    }
+
+    /// The stream of segment `number` has reached its end.
+    fn advance(&mut self, number: u64) {
+        let (stream, entries) = (self.kind(number).stream(), self.segments[&number].entries);
+        self.progress[stream] = self.progress[stream].max(Progress {
+            segment: number,
+            entries: wide(entries),
+        });
+    }
+
+    fn add(&mut self, number: u64, mut segment: Segment) {
+        let kind = self.kind(number);
+        segment.page_bytes = kind.page_file().map_or(0, streams::PageFile::bytes);
+        self.by_birth.insert((kind.birth(number), number));
         if segment.dead_dirty {
             self.dirty.insert(number);
         }
         if segment.names.is_some() {
             self.unindexed.insert(number);
         }
-        self.file_bytes += segment.file_bytes;
+        self.file_bytes += segment.file_bytes + segment.page_bytes;
         self.dead_bytes += segment.dead_bytes();
         self.trimmed_bytes += u64::from(segment.trims.bytes);
         self.ranks.change(number, None, Rank::of(&segment));
         self.segments.insert(number, segment);
+        self.advance(number);
     }
 
     fn remove(&mut self, number: u64) {
         if let Some(segment) = self.segments.remove(&number) {
             self.ranks.change(number, Rank::of(&segment), None);
-            self.file_bytes -= segment.file_bytes;
+            self.file_bytes -= segment.file_bytes + segment.page_bytes;
             self.dead_bytes -= segment.dead_bytes();
             self.trimmed_bytes -= u64::from(segment.trims.bytes);
             self.overestimate_bytes += segment.live_payload_bytes();
         }
+        let kind = self.kinds.remove(&number).unwrap_or_default();
+        self.by_birth.remove(&(kind.birth(number), number));
         self.dirty.remove(&number);
         self.unindexed.remove(&number);
     }
@@ -213,11 +254,13 @@ impl State {
     /// Changes a segment, unless it was removed, and the sums and its rank with it.
     fn change<T>(&mut self, number: u64, act: impl FnOnce(&mut Segment) -> T) -> Option<T> {
         let segment = self.segments.get_mut(&number)?;
+        self.file_bytes -= segment.file_bytes;
         self.dead_bytes -= segment.dead_bytes();
         self.trimmed_bytes -= u64::from(segment.trims.bytes);
         let before = Rank::of(segment);
         let result = act(segment);
         self.ranks.change(number, before, Rank::of(segment));
+        self.file_bytes += segment.file_bytes;
         self.dead_bytes += segment.dead_bytes();
         self.trimmed_bytes += u64::from(segment.trims.bytes);
         if segment.dead_dirty {
@@ -241,11 +284,13 @@ pub(crate) struct Extents {
     numbers_grains: AtomicBool,
     /// Whether new entries with large payloads are aligned.
     aligns_payloads: AtomicBool,
+    /// Whether streams other than the fresh one may have segments.
+    has_streams: AtomicBool,
     state: Mutex<State>,
     /// Held while dead maps are written.
     dead_log: tokio::sync::Mutex<dead_log::DeadLog>,
     /// See [`append::Turn`].
-    turn: tokio::sync::Mutex<Option<DiskError>>,
+    turns: ByStream<tokio::sync::Mutex<Option<DiskError>>>,
 }
 
 impl Extents {
@@ -265,7 +310,7 @@ impl Extents {
     }
 
     async fn open_file(&self, number: u64, mode: OpenMode) -> Result<Arc<dyn File>, DiskError> {
-        let path = segment_path(&self.directory, number);
+        let path = self.path(number);
         let open = || self.env.disk().open(&path, mode);
         descriptors::retry(&self.env, open, || self.close_idle_files()).await
     }
@@ -280,7 +325,7 @@ impl Extents {
     }
 
     /// Keeps the segment from being removed until the result is dropped.
-    fn pin(&self, number: u64) -> Result<Arc<()>, FetchError> {
+    pub(crate) fn pin(&self, number: u64) -> Result<Arc<()>, FetchError> {
         let state = self.state();
         let segment = state.segments.get(&number).ok_or(FetchError::Moved)?;
         Ok(Arc::clone(&segment.pin))
@@ -304,6 +349,15 @@ impl Extents {
         self.aligns_payloads.load(Ordering::Relaxed)
     }
 
+    /// Call it once the superblock keeps older builds out, and the journal carries the notes of all streams.
+    pub(crate) fn open_streams(&self) {
+        self.has_streams.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_streams(&self) -> bool {
+        self.has_streams.load(Ordering::Relaxed)
+    }
+
     /// Keeps no more than `files` segments open.
     pub(crate) fn limit_open_files(&self, files: usize) {
         self.state().files.lower_limit(files);
@@ -314,129 +368,25 @@ impl Extents {
         self.entries_max.fetch_min(entries, Ordering::Relaxed);
     }
 
+    /// The entries that the open segment of `stream` may keep in memory. The streams share one budget.
+    fn entries_max(&self, stream: Stream) -> usize {
+        let all = self.entries_max.load(Ordering::Relaxed);
+        match stream {
+            Stream::Fresh if !self.has_streams() => all,
+            Stream::Fresh => all / 2,
+            Stream::Cold | Stream::Paged => all / 4,
+        }
+    }
+
     /// Whether a segment with so many entries and grains takes another entry.
-    fn has_numbers(&self, entries: usize, grains: GrainNumbers) -> bool {
-        entries < self.entries_max.load(Ordering::Relaxed)
+    fn has_numbers(&self, stream: Stream, entries: usize, grains: GrainNumbers) -> bool {
+        entries < self.entries_max(stream).max(1)
             && (grains.used() == 0 || entries + grains.used() < DEAD_BITS_MAX)
     }
 
-    /// The number of a segment with room for at least one entry of `bytes`.
-    async fn open_segment(&self, bytes: u64) -> Result<u64, DiskError> {
-        let full = {
-            let state = self.state();
-            match &state.open {
-                None => None,
-                Some(open) => {
-                    let entries = state.segments[&open.number].entries;
-                    let begun = open.end > DATA_AT;
-                    let too_long = begun && open.end + bytes > DATA_AT + self.config.segment_bytes;
-                    if !too_long && self.has_numbers(entries, open.grains) {
-                        return Ok(open.number);
-                    }
-                    Some(open.number)
-                }
-            }
-        };
-        if full.is_some() {
-            self.finish_open().await?;
-        }
-        self.create_segment(bytes).await
-    }
-
-    /// Creates the file of the new segment `number`, durably.
-    async fn allocate_file(&self, number: u64, length: u64) -> Result<Arc<dyn File>, DiskError> {
-        let path = segment_path(&self.directory, number);
-        // A file that is made and removed in vain leaves two names to be synced, each time.
-        if self.env.disk().free_bytes(&self.directory).await? < length {
-            return Err(DiskError::NoSpace { path });
-        }
-        // Left behind by a crash or a full disk before its first batch.
-        match self.env.disk().remove(&path).await {
-            Ok(()) | Err(DiskError::NotFound { .. }) => {}
-            Err(error) => return Err(error),
-        }
-        let file = self.create_file(number).await?;
-        let prepared = async {
-            file.resize(length).await?;
-            file.write_at(0, vec![encode_segment_header(self.store, number)])
-                .await?;
-            file.sync().await?;
-            self.sync_directory().await
-        };
-        if let Err(error) = prepared.await {
-            if matches!(error, DiskError::NoSpace { .. }) {
-                self.env.disk().remove(&path).await?;
-            }
-            return Err(error);
-        }
-        Ok(file)
-    }
-
-    async fn create_segment(&self, bytes: u64) -> Result<u64, DiskError> {
-        let number = self.state().next_number;
-        let length = DATA_AT + (self.config.segment_bytes).max(align_up(bytes, BATCH_ALIGNMENT));
-        let file = match self.reuse_spare(number, length).await? {
-            Some(file) => file,
-            None => self.allocate_file(number, length).await?,
-        };
-        let mut state = self.state();
-        state.spares.last_begun = Some(self.env.now());
-        state.next_number = number + 1;
-        // Reads go through the page cache, so a direct file serves none.
-        let file = match self.is_direct() {
-            true => file,
-            false => state.files.insert(number, file),
-        };
-        state.add(number, Segment::new(Some(file), length));
-        state.open = Some(Open {
-            number,
-            end: DATA_AT,
-            footer: Vec::new(),
-            grains: GrainNumbers::FRESH,
-        });
-        Ok(number)
-    }
-
-    /// Writes the open segment's footer and gives back what it did not use.
-    async fn finish_open(&self) -> Result<(), DiskError> {
-        let _phase = self.env.phase(Phase::Seal);
-        let open = self.state().open.take();
-        let Some(open) = open else { return Ok(()) };
-        let finished = self.finish(open.number, open.end, &open.footer).await;
-        if finished.is_err() {
-            self.state().open = Some(open);
-        }
-        finished
-    }
-
-    async fn finish(&self, number: u64, end: u64, footer: &[u8]) -> Result<(), DiskError> {
-        let file = self.state().segments[&number].writer();
-        let at = align_up(end, BATCH_ALIGNMENT);
-        let footer = encode_footer(self.store, number, at, footer);
-        let length = at + wide(footer.len());
-        let trailer = &footer[footer.len() - TRAILER_BYTES..];
-        let checksum = footer_checksum(self.store, number, trailer).expect("it was just encoded");
-        file.write_at(at, vec![footer]).await?;
-        file.resize(length).await?;
-        file.sync().await?;
-        let mut state = self.state();
-        let finish = |segment: &mut Segment| {
-            (segment.writer, segment.footer_checksum) = (None, checksum);
-            std::mem::replace(&mut segment.file_bytes, length)
-        };
-        let before = (state.change(number, finish)).expect("an open segment is not removed");
-        state.file_bytes = state.file_bytes - before + length;
-        Ok(())
-    }
-
-    /// How far entries were appended and synced: the last segment's number, and how many it has.
-    pub(crate) fn progress(&self) -> Progress {
-        let state = self.state();
-        let last = state.segments.last_key_value();
-        last.map_or_else(Progress::default, |(number, segment)| Progress {
-            segment: *number,
-            entries: wide(segment.entries),
-        })
+    /// How far entries were appended and synced: each stream's last segment, and how many it has.
+    pub(crate) fn progress(&self) -> ByStream<Progress> {
+        self.state().progress
     }
 
     /// Marks an entry dead in memory; [`Extents::sync_dead`] makes it durable.
@@ -498,6 +448,12 @@ impl Extents {
         offset: usize,
         length: usize,
     ) -> Result<Bytes, FetchError> {
+        if place.is_paged {
+            let (range, first) = (offset..offset + length, offset / PAGE_BYTES);
+            let pages = self.read_paged((place, meta), range, Route::Cache).await?;
+            let wanted = pages.slice(offset % PAGE_BYTES..offset % PAGE_BYTES + length);
+            return (meta.pages_match(first, &pages).then_some(wanted)).ok_or(FetchError::Damaged);
+        }
         let _pin = self.pin(place.segment)?;
         let file = self.file(place.segment).await?;
         read_chunks(&*file, place.payload_at(meta), meta, offset, length).await
@@ -510,6 +466,11 @@ impl Extents {
         meta: &Meta,
         range: Range<usize>,
     ) -> Option<Bytes> {
+        if place.is_paged {
+            let (start, length) = (range.start % PAGE_BYTES, range.len());
+            let pages = self.read_paged((place, meta), range, Route::Cache).await;
+            return Some(pages.ok()?.slice(start..start + length));
+        }
         let at = place.payload_at(meta) + wide(range.start);
         (self.read_span(place.segment, at..at + wide(range.len()))).await
     }
@@ -522,10 +483,17 @@ impl Extents {
         file.read_at(span.start, length).await.ok()
     }
 
-    /// The file of the entry at `place`, and where in it the payload begins.
-    pub(crate) fn payload_place(&self, place: Place, meta: &Meta) -> (String, u64) {
-        let path = segment_path(&self.directory, place.segment);
-        (path, place.payload_at(meta))
+    /// The file that has the payload of the entry at `place`, and where in it the byte `at` of that lies.
+    pub(crate) fn payload_place(
+        &self,
+        place: Place,
+        meta: &Meta,
+        at: u64,
+    ) -> Option<(String, u64)> {
+        match place.is_paged {
+            true => self.page_place(place, meta, at),
+            false => Some((self.path(place.segment), place.payload_at(meta) + at)),
+        }
     }
 
     /// Up to `limit` finished segments of which `percent` is dead, but for those that are `kept`: the emptiest
@@ -538,36 +506,36 @@ impl Extents {
     ) -> Vec<(u64, u64)> {
         let state = self.state();
         let victims = state.ranks.victims(percent).filter(|it| !kept.contains(it));
-        let live_bytes = |segment: &Segment| segment.data.bytes - segment.dead_bytes();
+        let live_bytes = |segment: &Segment| segment.size_bytes() - segment.dead_bytes();
         let victims = victims.map(|number| (number, live_bytes(&state.segments[&number])));
         victims.take(limit).collect()
+    }
+
+    /// Of the same segments, the one whose cleaning frees the most for the longest time.
+    pub(crate) fn to_compact_by_age(&self, percent: u64, kept: &BTreeSet<u64>) -> Option<u64> {
+        let state = self.state();
+        state.ranks.by_age(percent, kept, state.next_number)
     }
 
     pub(crate) fn has_live_entries(&self, number: u64) -> bool {
         (self.state().segments.get(&number)).is_some_and(|segment| !segment.is_all_dead())
     }
 
-    /// Removes finished segments in which nothing lives and that no read pins.
-    pub(crate) async fn remove_dead(&self) -> Result<bool, DiskError> {
-        // Chosen and forgotten under one lock: a read that pinned one in between would find no
-        // file to open.
-        let (dead, files) = {
-            let mut state = self.state();
-            let dead = state.ranks.all_dead().map(|it| (it, &state.segments[&it]));
-            let unused = dead.filter(|(_, segment)| !segment.is_pinned());
-            let dead = Vec::from_iter(unused.map(|(number, it)| (number, it.file_bytes)));
-            let mut files = Vec::new();
-            for (number, _) in &dead {
-                state.remove(*number);
-                files.push(state.files.remove(*number));
-            }
-            (dead, files)
-        };
-        drop(files);
-        if dead.is_empty() {
-            return Ok(false);
-        }
-        self.retire_files(dead).await.map(|()| true)
+    pub(crate) fn dead_bytes_of(&self, number: u64) -> u64 {
+        (self.state().segments.get(&number)).map_or(0, Segment::dead_bytes)
+    }
+
+    /// See [`Kind::birth`].
+    pub(crate) fn birth(&self, number: u64) -> u64 {
+        self.state().kind(number).birth(number)
+    }
+
+    /// The lowest birth from `from` on, and the segments that have it.
+    pub(crate) fn born_from(&self, from: u64) -> Option<(u64, Vec<u64>)> {
+        let state = self.state();
+        let (birth, _) = *state.by_birth.range((from, 0)..).next()?;
+        let born = state.by_birth.range((birth, 0)..(birth + 1, 0));
+        Some((birth, born.map(|(_, number)| *number).collect()))
     }
 
     /// The lowest segment from `from` on, and how many entries it has.
@@ -582,14 +550,14 @@ impl Extents {
         self.state().file_bytes
     }
 
-    /// The same without what the open one has not used yet, and their data that nothing refers to.
+    /// The same without what the open ones have not used yet, and their data that nothing refers to.
     pub(crate) fn written_and_dead_bytes(&self) -> (u64, u64) {
         let state = self.state();
-        let unused = state.open.as_ref().map_or(0, |open| {
+        let unused = state.open.0.iter().flatten().map(|open| {
             let written = open.end + wide(open.footer.len());
             (state.segments[&open.number].file_bytes).saturating_sub(written)
         });
-        (state.file_bytes - unused, state.dead_bytes)
+        (state.file_bytes - unused.sum::<u64>(), state.dead_bytes)
     }
 
     /// What the index counts as live payload and is not: the dead grains of live entries, and the
@@ -602,9 +570,12 @@ impl Extents {
     /// The most that cleaning one segment can copy.
     pub(crate) fn largest_segment_bytes(&self) -> u64 {
         let state = self.state();
-        let open = state.open.as_ref();
-        let open = open.map_or(0, |open| state.segments[&open.number].data.bytes);
-        (state.ranks.largest_bytes().max(open)).max(self.config.segment_bytes)
+        let open = state.open.0.iter().flatten();
+        let open = open.map(|open| state.segments[&open.number].data.bytes);
+        open.fold(
+            state.ranks.largest_bytes().max(self.config.segment_bytes),
+            u64::max,
+        )
     }
 }
 

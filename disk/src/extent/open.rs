@@ -1,6 +1,6 @@
-//! Opens segments that the index does not list: reads footers, scans the one that has none, and finishes that.
+//! Opens segments that the index does not list: reads footers, scans those that have none, and finishes them.
 //!
-//! Without room for its footer, the last segment stays the one being written, and any other is left to compaction.
+//! Without room for its footer, a stream's last segment stays the one being written, and any other is left to compaction.
 //!
 //! Invariants: an entry without a footer is verified whole before it is believed, because its sync
 //! may never have happened; a file that never had an entry is removed; where entries are gone and not
@@ -22,12 +22,15 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::format::{
     BATCH_ALIGNMENT, DATA_AT, DEAD_SLOT_AT, DEAD_SLOT_BYTES, DeadMap, ENTRIES_MAX, TRAILER_BYTES,
-    decode_dead, decode_meta, decode_trailer, encode_flagged, segment_number, segment_path,
-    verify_footer,
+    decode_dead, decode_meta, decode_trailer, encode_flagged, verify_footer,
 };
 use super::open_files::OpenFiles;
+use super::pages::{Route, read_pages};
+use super::streams::{Kind, PageFile};
 use super::trims::GrainNumbers;
-use super::{ExtentConfig, Extents, Footer, Found, Open, Progress, Segment, State, chunks_match};
+use super::{
+    ByStream, ExtentConfig, Extents, Footer, Found, Open, Progress, Segment, State, chunks_match,
+};
 use crate::codec::{align_up, narrow, wide};
 use crate::descriptors;
 use crate::direct::is_direct_origin;
@@ -41,7 +44,7 @@ const NAMES_LOST: &str = "names-lost";
 const LOOKS: usize = 3;
 /// The same of a segment that reads otherwise every time.
 const UNSTEADY_LOOKS: usize = 32;
-/// The same of a dead map: it is short, and without it deleted blobs are back.
+/// The same of a dead map: it is short, and without it deleted blobs are back. Also of the pages of an entry.
 const DEAD_LOOKS: usize = 16;
 
 impl Extents {
@@ -51,7 +54,7 @@ impl Extents {
         directory: &str,
         store: StoreId,
         config: ExtentConfig,
-        (noted, witness): (Progress, Arc<dyn File>),
+        (noted, witness): (ByStream<Progress>, Arc<dyn File>),
     ) -> Result<(Self, Listing), DiskError> {
         let files = OpenFiles::new(config.open_segments(env.disk().descriptor_limit()));
         let extents = Self {
@@ -63,8 +66,11 @@ impl Extents {
             witness,
             numbers_grains: false.into(),
             aligns_payloads: false.into(),
+            has_streams: false.into(),
             state: Mutex::new(State {
                 segments: BTreeMap::new(),
+                kinds: BTreeMap::new(),
+                by_birth: BTreeSet::new(),
                 ranks: super::Ranks::default(),
                 dirty: BTreeSet::new(),
                 unindexed: BTreeSet::new(),
@@ -74,20 +80,27 @@ impl Extents {
                 overestimate_bytes: 0,
                 files,
                 spares: super::spares::Spares::default(),
-                open: None,
+                open: ByStream::default(),
+                progress: ByStream::default(),
+                last_listed: ByStream(noted.0.map(|it| it.segment)),
                 // No number comes twice: what was noted of the first file would be said of the second.
-                next_number: noted.segment + 1,
+                next_number: noted.newest_segment() + 1,
                 names_lost: false,
                 logged: None,
             }),
             dead_log: tokio::sync::Mutex::default(),
-            turn: tokio::sync::Mutex::default(),
+            turns: ByStream::default(),
         };
         let mut listing = Listing::default();
         for name in descriptors::list(env, directory).await? {
             listing.names_lost |= name == NAMES_LOST;
-            match segment_number(&name) {
-                Some(number) => listing.segments.push(number),
+            match Kind::of_name(&name) {
+                Some((number, kind)) => {
+                    listing.segments.push(number);
+                    let state = &mut *extents.state();
+                    state.set_kind(number, kind);
+                    state.last_listed[kind.stream()] = state.last_listed[kind.stream()].max(number);
+                }
                 None => listing.other_files.push(name),
             }
         }
@@ -98,9 +111,74 @@ impl Extents {
             extents.state().names_lost = true;
         }
         if let Some(last) = listing.segments.last() {
-            extents.state().next_number = noted.segment.max(*last) + 1;
+            extents.state().next_number = noted.newest_segment().max(*last) + 1;
         }
+        extents.remove_unlisted_page_files(&listing).await?;
         Ok((extents, listing))
+    }
+
+    /// Removes the page files that no listed segment has, as a crash leaves them.
+    async fn remove_unlisted_page_files(&self, listing: &Listing) -> Result<(), DiskError> {
+        let owned =
+            BTreeSet::from_iter(self.state().kinds.values().filter_map(|it| it.page_file()));
+        let files = listing.other_files.iter();
+        let files = files.filter_map(|name| PageFile::of_name(name));
+        let unowned = Vec::from_iter(files.filter(|file| !owned.contains(file)));
+        if !unowned.is_empty() {
+            // A start that was killed may have removed their segments in the cache alone.
+            self.sync_directory().await?;
+        }
+        self.remove_page_files(unowned).await
+    }
+
+    /// What the journal has noted of the stream of segment `number`.
+    pub(super) fn noted_for(&self, number: u64, noted: ByStream<Progress>) -> Progress {
+        match active(Mutant::StreamsShareNote) {
+            true => noted.0.into_iter().max().unwrap_or_default(),
+            false => noted[self.state().kind(number).stream()],
+        }
+    }
+
+    /// Removes a segment that never had an entry, and its page file unless that has another.
+    async fn remove_empty(&self, number: u64) -> Result<(), DiskError> {
+        self.env.disk().remove(&self.path(number)).await?;
+        // Its number may come again, with another name.
+        self.sync_directory().await?;
+        let file = self.state().kinds.remove(&number).and_then(Kind::page_file);
+        let has_other = self.state().kinds.values().any(|it| it.page_file() == file);
+        self.remove_page_files(file.filter(|_| !has_other).into_iter().collect())
+            .await
+    }
+
+    /// Verifies the pages of the entries from ordinal `from` on, which may never have been synced, and syncs them.
+    async fn check_pages(&self, scanned: &mut Scanned, from: u64) -> Result<(), DiskError> {
+        let is_unsure = |it: &&mut Found| it.place.is_paged && u64::from(it.place.ordinal) >= from;
+        let unsure = Vec::from_iter(scanned.found.iter_mut().filter(is_unsure));
+        let Some(first) = unsure.first() else {
+            return Ok(());
+        };
+        let file = match self.page_file(first.place.segment).await {
+            Err(DiskError::NotFound { .. }) => {
+                unsure.into_iter().for_each(|found| found.bad = true);
+                scanned.has_lost_pages = true;
+                return Ok(());
+            }
+            file => file?,
+        };
+        for Found { meta, bad, .. } in unsure {
+            let is_whole = |pages: &Bytes| wide(pages.len()) == u64::from(meta.payload_bytes);
+            let mut is_unreadable = true;
+            for _ in 0..DEAD_LOOKS {
+                let read = read_pages(&*file, meta, 0..meta.sums.len(), Route::Drive).await;
+                is_unreadable &= read.is_err();
+                *bad = !read.is_ok_and(|pages| is_whole(&pages) && meta.pages_match(0, &pages));
+                if !*bad {
+                    break;
+                }
+            }
+            scanned.has_lost_pages |= is_unreadable;
+        }
+        file.sync().await
     }
 
     /// Opens a segment by its footer, or by a scan. Returns its live entries, and whether there were more
@@ -108,9 +186,9 @@ impl Extents {
     pub(crate) async fn open_existing(
         &self,
         number: u64,
-        noted: Progress,
+        noted: ByStream<Progress>,
     ) -> Result<(Vec<Found>, bool), DiskError> {
-        let path = segment_path(&self.directory, number);
+        let noted = self.noted_for(number, noted);
         let file = self.open_file(number, OpenMode::Existing).await?;
         let length = file.length().await?;
         let around = Around::with(&*file, &*self.witness);
@@ -128,15 +206,16 @@ impl Extents {
             }
             None => {
                 let mut scanned = read_scanned(around, self.store, (number, noted), length).await?;
+                (self.check_pages(&mut scanned, first_unnoted(number, noted))).await?;
                 if self.is_direct() && !scanned.has_lost_pages {
                     torn_from = first_unnoted(number, noted);
                 }
-                // Only the last one has no footer yet.
+                // Only a stream's last one has no footer yet.
                 let has_unnamed = scanned.first_unnamed().is_some_and(|at| at < torn_from);
                 names_lost = has_unnamed || progress(number, &scanned.found) < noted;
                 self.note_lost_names(names_lost).await?;
                 if scanned.found.is_empty() && !names_lost {
-                    self.env.disk().remove(&path).await?;
+                    self.remove_empty(number).await?;
                     return Ok((scanned.found, false));
                 }
                 (std::mem::take(&mut scanned.found), Some(scanned))
@@ -222,7 +301,8 @@ impl Extents {
             .into_iter()
             .flat_map(|found| encode_flagged(self.store, found.place, &found.meta, found.bad))
             .collect();
-        let is_last = number + 1 == self.state().next_number;
+        let stream = self.state().kind(number).stream();
+        let is_last = self.state().last_listed[stream] == number;
         match self.finish(number, end, &encoded).await {
             Err(DiskError::NoSpace { .. }) if !is_last => {
                 let mark =
@@ -232,11 +312,12 @@ impl Extents {
             }
             Err(DiskError::NoSpace { .. }) => {
                 // What follows is appended as if nothing had happened since it was written.
-                self.state().open = Some(Open {
+                self.state().open[stream] = Some(Open {
                     number,
                     end: align_up(end, BATCH_ALIGNMENT),
                     footer: encoded,
                     grains: GrainNumbers::NONE,
+                    holes: None,
                 });
                 Ok(())
             }
@@ -358,7 +439,7 @@ fn kill_torn(segment: &mut Segment, found: &[Found], from: u64) -> bool {
 }
 
 fn end_of(entry: &Found) -> u64 {
-    entry.place.offset + u64::from(entry.place.bytes)
+    entry.place.offset + entry.place.span_bytes()
 }
 
 /// Reads a segment without a footer, and again where it does not read whole: a device may read wrong
@@ -508,8 +589,8 @@ fn scan(store: StoreId, number: u64, bytes: &Bytes) -> (Vec<Found>, u64) {
         };
         let (place, meta) = (entry.place, &entry.meta);
         let payload = &rest[narrow(place.head_bytes(meta))..narrow(place.entry_bytes(meta))];
-        entry.bad = !chunks_match(payload, &meta.sums);
-        at += u64::from(place.bytes);
+        entry.bad = !place.is_paged && !chunks_match(payload, &meta.sums);
+        at += place.span_bytes();
         end = at;
         found.push(entry);
     }

@@ -1,4 +1,4 @@
-//! [`Run`]: entries that lie together in the open segment, from their layout until they count.
+//! [`Run`]: entries that lie together in an open segment, from their layout until they count.
 //!
 //! Invariant: runs are recorded in the order of their offsets, and only once they are synced.
 //! Does not: write (`append` does).
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use hedgerow_env::{BlobName, File};
 
 use super::format::{BATCH_ALIGNMENT, DATA_AT, encode_meta};
-use super::{Extents, GrainNumbers, Outgoing, Place, Segment, zeros};
+use super::{Extents, GrainNumbers, Outgoing, Place, Segment, Stream, zeros};
 use crate::codec::{align_up, wide, word};
 
 /// A payload of this size is aligned: a direct write then needs no copy of it, and a grain is one page.
@@ -23,6 +23,7 @@ pub(crate) struct Run {
     /// Its bytes, until they are written.
     pub(super) parts: Vec<Bytes>,
     pub(super) is_synced: bool,
+    stream: Stream,
     segment: u64,
     end: u64,
     first_ordinal: usize,
@@ -35,7 +36,7 @@ pub(crate) struct Run {
 
 impl Run {
     fn empty(
-        (segment, file): (u64, Arc<dyn File>),
+        (stream, segment, file): (Stream, u64, Arc<dyn File>),
         start: u64,
         first_ordinal: usize,
         grains: GrainNumbers,
@@ -45,6 +46,7 @@ impl Run {
             start,
             parts: Vec::new(),
             is_synced: false,
+            stream,
             segment,
             end: start,
             first_ordinal,
@@ -70,29 +72,28 @@ impl Extents {
         Place::of(0, 0, offset, &outgoing.meta).aligned_if(is_aligned, &outgoing.meta)
     }
 
-    /// As many of `batch` as the open segment `number` takes, at least one, which has the size of `first`.
-    pub(super) fn lay_out(&self, number: u64, first: Place, batch: &[Outgoing]) -> Run {
+    /// As many of `batch` as the open segment of `stream` takes, and the first in any case.
+    pub(super) fn lay_out(&self, stream: Stream, batch: &[Outgoing]) -> Run {
         let mut run = {
             let state = self.state();
-            let open = state.open.as_ref().expect("the caller opened a segment");
-            let segment = &state.segments[&number];
-            Run::empty(
-                (number, segment.writer()),
-                open.end,
-                segment.entries,
-                open.grains,
-            )
+            let open = state.open[stream].as_ref();
+            let open = open.expect("the caller opened a segment");
+            let segment = &state.segments[&open.number];
+            let own = (stream, open.number, segment.writer());
+            Run::empty(own, open.end, segment.entries, open.grains)
         };
-        let offset = run.end;
-        self.push(&mut run, Place { offset, ..first }, &batch[0]);
-        self.fill(&mut run, &batch[1..]);
+        if let Some((first, rest)) = batch.split_first() {
+            let place = self.place_from(run.end, first);
+            self.push(&mut run, place, first);
+            self.fill(&mut run, rest);
+        }
         run
     }
 
     /// As many of `batch` as fit behind `before`, if any does.
     pub(super) fn lay_out_after(&self, before: &Run, batch: &[Outgoing]) -> Option<Run> {
         let mut run = Run::empty(
-            (before.segment, Arc::clone(&before.file)),
+            (before.stream, before.segment, Arc::clone(&before.file)),
             align_up(before.end, BATCH_ALIGNMENT),
             before.first_ordinal + before.count(),
             before.grains,
@@ -104,8 +105,8 @@ impl Extents {
     fn fill(&self, run: &mut Run, batch: &[Outgoing]) {
         for outgoing in batch {
             let place = self.place_from(run.end, outgoing);
-            if place.offset + u64::from(place.bytes) > DATA_AT + self.config.segment_bytes
-                || !self.has_numbers(run.first_ordinal + run.count(), run.grains)
+            if place.offset + place.span_bytes() > DATA_AT + self.config.segment_bytes
+                || !self.has_numbers(run.stream, run.first_ordinal + run.count(), run.grains)
             {
                 return;
             }
@@ -118,7 +119,7 @@ impl Extents {
         if self.numbers_grains() {
             place.first_grain = run.grains.take(outgoing.grains);
         }
-        let (meta, length) = (&outgoing.meta, u64::from(place.bytes));
+        let (meta, length) = (&outgoing.meta, place.span_bytes());
         let header = encode_meta(self.store, place, meta);
         run.metas.extend_from_slice(&header);
         let gap = zeros(place.offset - run.end);
@@ -139,9 +140,12 @@ impl Extents {
                 "one task appends at a time"
             );
             (run.entries.iter()).for_each(|(name, place)| segment.push(*name, *place));
+            segment.file_bytes = segment.file_bytes.max(run.end);
         };
         (state.change(run.segment, push)).expect("the open segment is never removed");
-        let open = state.open.as_mut().expect("one task appends at a time");
+        state.advance(run.segment);
+        let open = state.open[run.stream].as_mut();
+        let open = open.expect("one task appends at a time");
         (open.end, open.grains) = (align_up(run.end, BATCH_ALIGNMENT), run.grains);
         open.footer.extend_from_slice(&run.metas);
         run.entries.into_iter().map(|(_, place)| place).collect()

@@ -66,6 +66,8 @@ pub(super) struct Segment {
     pub(super) data: Size,
     /// Bytes that the file takes.
     pub(super) file_bytes: u64,
+    /// The same of its page file, if it has one.
+    pub(super) page_bytes: u64,
     pub(super) footer_checksum: u64,
     /// Its footer was found damaged while the pool was open.
     pub(super) is_unsound: bool,
@@ -218,9 +220,19 @@ impl Segment {
         (self.data.payload_bytes.cast_signed()) - self.dead.payload_bytes.cast_signed()
     }
 
-    /// Of dead entries and dead grains.
+    /// Of the pages that none of its entries has.
+    fn unused_bytes(&self) -> u64 {
+        self.page_bytes.saturating_sub(self.data.payload_bytes)
+    }
+
+    /// Of its entries and its unused pages.
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.data.bytes + self.unused_bytes()
+    }
+
+    /// Of dead entries, dead grains and unused pages.
     pub(super) fn dead_bytes(&self) -> u64 {
-        (self.dead.bytes + u64::from(self.trims.bytes)).min(self.data.bytes)
+        (self.dead.bytes + u64::from(self.trims.bytes)).min(self.data.bytes) + self.unused_bytes()
     }
 
     /// Whether the footer is written, so that nothing more is appended.

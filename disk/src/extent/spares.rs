@@ -13,9 +13,9 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{DiskError, File, Instant, OpenMode};
 
 use super::Extents;
-use super::format::{DATA_AT, encode_segment_header, segment_path};
+use super::format::{DATA_AT, encode_segment_header};
+use super::streams::Kind;
 use crate::codec::narrow;
-use crate::descriptors;
 use crate::index::TEMPORARY_SUFFIX;
 
 /// A pool that has begun no segment for so long keeps no spares.
@@ -74,15 +74,15 @@ impl Extents {
         }
     }
 
-    /// Removes the files of dead segments, each given with its length, or keeps them as spares.
-    pub(super) async fn retire_files(&self, dead: Vec<(u64, u64)>) -> Result<(), DiskError> {
+    /// Removes the files of dead segments, each given with its kind and its length, or keeps them as spares.
+    pub(super) async fn retire_files(&self, dead: Vec<(u64, Kind, u64)>) -> Result<(), DiskError> {
         let mut room_bytes = {
             let spares = &self.state().spares;
             spares.limit_bytes.saturating_sub(spares.bytes())
         };
         let mut kept = Vec::new();
-        for (number, bytes) in dead {
-            let path = segment_path(&self.directory, number);
+        for (number, kind, bytes) in dead {
+            let path = kind.path(&self.directory, number);
             let is_useful = (self.config.segment_bytes / 2..=room_bytes).contains(&bytes);
             // A new name may need room that a removal does not.
             if is_useful
@@ -96,7 +96,13 @@ impl Extents {
                 room_bytes -= bytes;
                 kept.push((number, bytes));
             } else {
-                self.env.disk().remove(&path).await?;
+                // Also if the disk is full: a start would find the segment, whose pages may be reused by then.
+                let failed = |error: DiskError| DiskError::Device {
+                    path: path.clone(),
+                    operation: "remove",
+                    reason: error.to_string(),
+                };
+                self.env.disk().remove(&path).await.map_err(failed)?;
             }
         }
         if !active(Mutant::SpareRenamedEarly) || kept.is_empty() {
@@ -109,18 +115,14 @@ impl Extents {
     /// Makes a spare the file of the new segment `number`. `None` if there is none, or it cannot grow.
     pub(super) async fn reuse_spare(
         &self,
-        number: u64,
+        (number, path): (u64, &str),
         length: u64,
     ) -> Result<Option<Arc<dyn File>>, DiskError> {
         let Some((former, _)) = self.state().spares.files.pop() else {
             return Ok(None);
         };
-        let (spare, path) = (
-            self.spare_path(former),
-            segment_path(&self.directory, number),
-        );
-        let open = || self.env.disk().open_direct(&spare, OpenMode::Existing);
-        let file = descriptors::retry(&self.env, open, || self.close_idle_files()).await?;
+        let spare = self.spare_path(former);
+        let file = self.open_writer(&spare, OpenMode::Existing).await?;
         // With blank dead maps.
         let mut header = encode_segment_header(self.store, number).to_vec();
         header.resize(narrow(DATA_AT), 0);
@@ -128,7 +130,7 @@ impl Extents {
             file.resize(length).await?;
             file.write_at(0, vec![header.into()]).await?;
             file.sync().await?;
-            self.env.disk().rename(&spare, &path).await
+            self.env.disk().rename(&spare, path).await
         };
         match prepared.await {
             Ok(()) => self.sync_directory().await.map(|()| Some(file)),

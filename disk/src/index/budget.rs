@@ -1,7 +1,7 @@
 //! [`Budget`]: how one pool divides its part of the node's memory for blob indexes.
 //!
 //! In sixteenths: 3 for blobs in the journal, 1 for deletions, 1 for finished segments that no run
-//! lists yet, 3 for the open segment, 4 for caches and dead maps, and 4 for the footers being read.
+//! lists yet, 3 for the open segments, 4 for caches and dead maps, and 4 for the footers being read.
 //!
 //! Does not: measure anything; the memtable and the caches count their own bytes.
 
@@ -66,7 +66,7 @@ impl Budget {
         narrow(self.sixteenths(1) / DELETION_BYTES)
     }
 
-    /// A segment is finished at this many entries.
+    /// The open segments have at most this many entries together.
     pub(crate) fn segment_entries(self) -> usize {
         let fitting = self.sixteenths(3) / OPEN_ENTRY_BYTES;
         narrow(self.entries.map_or(fitting, |count| fitting.min(4 * count)))

@@ -21,7 +21,7 @@ use super::format::{run_number, run_path};
 use super::rewrite::TEMPORARY_SUFFIX;
 use super::run::{PageCache, Run, pages, remove_if_present};
 use super::{Budget, Entry, Index};
-use crate::extent::{Extents, Listing, Progress, Summary};
+use crate::extent::{ByStream, Extents, Listing, Progress, Summary};
 use crate::journal::Journal;
 
 /// Dead maps read at once at open.
@@ -150,7 +150,7 @@ impl DiskIndex {
     pub(crate) async fn open_runs(
         &self,
         listing: &Listing,
-        noted: Progress,
+        noted: ByStream<Progress>,
     ) -> Result<Vec<u64>, DiskError> {
         let (runs, newest) = self.read_runs(&listing.other_files).await?;
         let present = newest.into_values();

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Entry, Location};
 use crate::codec::{NAME_BYTES, Reader, Writer, narrow, wide, word};
-use crate::extent::{CHUNK_BYTES, Found, Meta, Place, Size, Summary};
+use crate::extent::{Found, Meta, Place, Size, Summary, sum_count};
 use crate::journal::Position;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"HGIX");
@@ -45,15 +45,18 @@ pub(super) struct Head {
 
 /// Added to the length of the header of an entry whose payload is aligned.
 const IS_ALIGNED: u32 = 1 << 31;
+/// The same of a paged entry.
+const IS_PAGED: u32 = 1 << 30;
 
 pub(super) fn encode_record(writer: &mut Writer, Found { place, meta, .. }: &Found) {
     let is_aligned = place.is_aligned && !active(Mutant::AlignmentNotIndexed);
+    let flags = (u32::from(is_aligned) * IS_ALIGNED) | (u32::from(meta.is_paged) * IS_PAGED);
     writer
         .name(&meta.name)
         .u64(place.segment)
         .u32(place.numbers())
         .u32(meta.payload_bytes)
-        .u32(word(meta.header.len()) | (u32::from(is_aligned) * IS_ALIGNED))
+        .u32(word(meta.header.len()) | flags)
         .u64(place.offset)
         .u64(meta.origin.0);
     for sum in &meta.sums {
@@ -62,17 +65,14 @@ pub(super) fn encode_record(writer: &mut Writer, Found { place, meta, .. }: &Fou
     writer.bytes(&meta.header);
 }
 
-fn chunks(payload_bytes: u32) -> usize {
-    narrow(u64::from(payload_bytes)).div_ceil(CHUNK_BYTES)
-}
-
 /// The first record of `page`, if it is all there.
 pub(super) fn decode_head(page: &[u8]) -> Option<Head> {
     let mut reader = Reader(page);
     let (name, segment, ordinal) = (reader.name()?, reader.u64()?, reader.u16()?.into());
     let (_first_grain, payload_bytes, header_bytes) = (reader.u16()?, reader.u32()?, reader.u32()?);
-    let header_bytes = header_bytes & !IS_ALIGNED;
-    let bytes = RECORD_FIXED_BYTES + chunks(payload_bytes) * 8 + narrow(u64::from(header_bytes));
+    let sums = sum_count(payload_bytes, header_bytes & IS_PAGED != 0);
+    let header_bytes = header_bytes & !(IS_ALIGNED | IS_PAGED);
+    let bytes = RECORD_FIXED_BYTES + narrow(u64::from(sums) * 8 + u64::from(header_bytes));
     (bytes <= page.len()).then_some(Head {
         name,
         segment,
@@ -85,15 +85,17 @@ pub(super) fn decode_record(record: &[u8]) -> Option<Entry> {
     let mut reader = Reader(record);
     let (name, segment, ordinal) = (reader.name()?, reader.u64()?, reader.u16()?.into());
     let (first_grain, payload_bytes, header_bytes) = (reader.u16()?, reader.u32()?, reader.u32()?);
-    let (is_aligned, header_bytes) = (header_bytes & IS_ALIGNED != 0, header_bytes & !IS_ALIGNED);
+    let [is_aligned, is_paged] = [IS_ALIGNED, IS_PAGED].map(|flag| header_bytes & flag != 0);
+    let header_bytes = header_bytes & !(IS_ALIGNED | IS_PAGED);
     let (offset, origin) = (reader.u64()?, Position(reader.u64()?));
-    let sums = (0..chunks(payload_bytes)).map(|_| reader.u64());
+    let sums = (0..sum_count(payload_bytes, is_paged)).map(|_| reader.u64());
     let meta = Meta {
         name,
         origin,
         sums: sums.collect::<Option<_>>()?,
         header: Bytes::copy_from_slice(reader.take(narrow(u64::from(header_bytes)))?),
         payload_bytes,
+        is_paged,
     };
     Some(Entry {
         location: Location::Extent(Place {
@@ -302,6 +304,7 @@ mod tests {
             header: Bytes::from_static(b"own"),
             sums: vec![7],
             payload_bytes: 9,
+            is_paged: false,
         };
         let found = Found {
             place: Place::of(2, 1, 0x5000, &meta),

@@ -18,8 +18,9 @@ use super::format::{Head, encode_record, run_path};
 use super::run::{Cursor, Run, RunWriter, remove_if_present};
 use crate::blocking_file::Io;
 use crate::codec::Writer;
-use crate::extent::{FetchError, SegmentLoad, Summary};
+use crate::extent::{FetchError, SegmentLoad, Stream, Summary};
 use crate::progress_log::ProgressLog;
+use crate::room::CLEANER_SEGMENTS;
 
 /// Ends the name of a run that is being written.
 pub(crate) const TEMPORARY_SUFFIX: &str = ".index-tmp";
@@ -98,9 +99,10 @@ impl DiskIndex {
     pub(crate) async fn write_due_runs(&self) -> Result<(), DiskError> {
         while self.is_run_due() {
             // A direct write enters its blobs in the memtable before its turn ends.
-            let turn = self.extents.turn().await;
+            let fresh = self.extents.turn(Stream::Fresh).await;
+            let paged = self.extents.turn(Stream::Paged).await;
             let (segments, _) = self.first_batch(self.extents.unindexed());
-            drop(turn);
+            drop((fresh, paged));
             if !self.write(Source::Finished(&segments)).await? {
                 break;
             }
@@ -201,7 +203,7 @@ impl DiskIndex {
         let bytes: u64 = self.extents.loads(segments).iter().map(live_bytes).sum();
         // A merge only saves time, so it leaves compaction its room.
         let is_optional = matches!(source, Source::Merged(_));
-        let reserve = u64::from(is_optional) * 2 * self.extents.segment_bytes();
+        let reserve = u64::from(is_optional) * CLEANER_SEGMENTS * self.extents.segment_bytes();
         let free = self.env.disk().free_bytes(self.extents.directory()).await?;
         Ok(free >= bytes + reserve + self.spare_bytes.load(Ordering::Relaxed))
     }

@@ -19,11 +19,11 @@ use hedgerow_env::mutants::{Mutant, active};
 use tokio::sync::{mpsc, oneshot};
 
 use super::format::{
-    FRAME_HEADER_BYTES, FrameHeader, PlacedRecord, content_hash, copy_bytes, encode_copies,
-    encode_frame, encode_record_header, locate, record_bytes,
+    FRAME_HEADER_BYTES, FrameHeader, MORE_NOTES_BYTES, PlacedRecord, content_hash, copy_bytes,
+    encode_copies, encode_frame, encode_record_header, locate, record_bytes,
 };
 use super::record::{
-    AppendError, Class, CopyForward, HeaderCopy, Position, Record, Stopped, StreamTag,
+    AppendError, Class, CopyForward, HeaderCopy, Notes, Position, Record, Stopped, StreamTag,
 };
 use super::{HEADER_COPY_BYTES, JournalConfig, RECORD_OWN_HEADER_BYTES_MAX};
 use crate::codec::{align_up, narrow, wide};
@@ -56,6 +56,7 @@ pub(super) struct Live {
 
 struct Building {
     start: u64,
+    has_all_notes: bool,
     length: usize,
     records: Vec<PlacedRecord>,
     summaries: Vec<HeaderCopy>,
@@ -64,15 +65,33 @@ struct Building {
 }
 
 impl Building {
+    fn empty(start: u64, has_all_notes: bool) -> Self {
+        Self {
+            start,
+            has_all_notes,
+            length: head_bytes(has_all_notes),
+            records: Vec::new(),
+            summaries: Vec::new(),
+            copied_bytes: 0,
+            waiters: Vec::new(),
+        }
+    }
+
     fn has_records(&self) -> bool {
         !self.summaries.is_empty()
     }
+}
+
+/// The bytes of a frame before its first record.
+fn head_bytes(has_all_notes: bool) -> usize {
+    FRAME_HEADER_BYTES + usize::from(has_all_notes) * MORE_NOTES_BYTES
 }
 
 struct Closed {
     start: u64,
     end: u64,
     body_bytes: usize,
+    has_all_notes: bool,
     mark: bool,
     records: Vec<PlacedRecord>,
     waiters: Vec<oneshot::Sender<()>>,
@@ -95,7 +114,7 @@ pub(super) struct Start {
     pub(super) reported: u64,
     pub(super) next_sequence: u64,
     pub(super) head: u64,
-    pub(super) note: u64,
+    pub(super) notes: Notes,
     /// Files exist for the segments `head..available_end`.
     pub(super) available_end: u64,
     pub(super) last_headers: Vec<HeaderCopy>,
@@ -108,7 +127,9 @@ pub(super) struct Core {
     session: u64,
     next_sequence: u64,
     /// What the owner of released records wants to have known.
-    note: u64,
+    notes: Notes,
+    /// Whether frames that are begun from now on carry all of them.
+    has_all_notes: bool,
     building: Building,
     closed: VecDeque<Closed>,
     closed_bytes: usize,
@@ -158,14 +179,7 @@ impl Core {
             store: start.store,
             session: start.session,
             next_sequence: start.next_sequence,
-            building: Building {
-                start: start.end,
-                length: FRAME_HEADER_BYTES,
-                records: Vec::new(),
-                summaries: Vec::new(),
-                copied_bytes: 0,
-                waiters: Vec::new(),
-            },
+            building: Building::empty(start.end, false),
             closed: VecDeque::new(),
             closed_bytes: 0,
             in_flight: BTreeMap::new(),
@@ -181,7 +195,8 @@ impl Core {
             memory: BTreeMap::new(),
             memory_bytes: 0,
             head: start.head,
-            note: start.note,
+            notes: start.notes,
+            has_all_notes: start.notes[1..].iter().any(|note| *note > 0),
             issued_head: start.head,
             durable_head: start.head,
             oldest_file: start.head,
@@ -283,14 +298,7 @@ impl Core {
 
     /// A frame that begins at or after `start` with copies of the headers of the frame before it.
     fn next_building(&self, start: u64, previous: &[HeaderCopy]) -> Building {
-        let mut building = Building {
-            start,
-            length: FRAME_HEADER_BYTES,
-            records: Vec::new(),
-            summaries: Vec::new(),
-            copied_bytes: 0,
-            waiters: Vec::new(),
-        };
+        let mut building = Building::empty(start, self.has_all_notes);
         let payload = encode_copies(previous);
         let bytes = if previous.is_empty() {
             0
@@ -301,16 +309,16 @@ impl Core {
             building.start = (start / self.config.segment_bytes + 1) * self.config.segment_bytes;
         }
         if !previous.is_empty() {
-            let placed = self.copies_record(building.start, payload);
+            let placed = self.copies_record(building.start + wide(building.length), payload);
             building.records.push(placed);
             building.length += bytes;
         }
         building
     }
 
-    fn copies_record(&self, frame_start: u64, payload: Bytes) -> PlacedRecord {
+    fn copies_record(&self, position: u64, payload: Bytes) -> PlacedRecord {
         let summary = HeaderCopy {
-            position: Position(frame_start + wide(FRAME_HEADER_BYTES)),
+            position: Position(position),
             stream: StreamTag::JOURNAL,
             kind: 0,
             class: Class::Control,
@@ -330,12 +338,8 @@ impl Core {
         let start =
             (self.building.start / self.config.segment_bytes + 1) * self.config.segment_bytes;
         Building {
-            start,
             length: self.building.length,
-            records: Vec::new(),
-            summaries: Vec::new(),
-            copied_bytes: 0,
-            waiters: Vec::new(),
+            ..Building::empty(start, self.building.has_all_notes)
         }
     }
 
@@ -347,9 +351,10 @@ impl Core {
         );
         let records = std::mem::take(&mut self.building.records);
         self.building.start = start;
+        let position = start + wide(head_bytes(self.building.has_all_notes));
         self.building.records = records
             .into_iter()
-            .map(|record| self.copies_record(start, record.payload))
+            .map(|record| self.copies_record(position, record.payload))
             .collect();
     }
 
@@ -412,6 +417,7 @@ impl Core {
             start: building.start,
             end,
             body_bytes: building.length - FRAME_HEADER_BYTES,
+            has_all_notes: building.has_all_notes,
             mark,
             records: building.records,
             waiters: building.waiters,
@@ -484,7 +490,8 @@ impl Core {
             position: frame.start,
             watermark: self.durable,
             head: self.head,
-            note: self.note,
+            notes: self.notes,
+            has_all_notes: frame.has_all_notes,
             mark: frame.mark,
         };
         let alignment = narrow(u64::from(self.config.alignment));
@@ -569,9 +576,15 @@ impl Core {
         }
     }
 
-    /// From the next frame on this is known to whoever opens the journal. It only rises.
-    pub(super) fn note(&mut self, note: u64) {
-        self.note = note.max(self.note);
+    /// From the next frame on these are known to whoever opens the journal. Each only rises.
+    pub(super) fn note(&mut self, notes: Notes) {
+        self.notes = std::array::from_fn(|at| notes[at].max(self.notes[at]));
+    }
+
+    /// Has later frames carry all notes. Returns whether every frame that is still to be issued does.
+    pub(super) fn carry_all_notes(&mut self) -> bool {
+        self.has_all_notes = true;
+        self.building.has_all_notes && self.closed.iter().all(|frame| frame.has_all_notes)
     }
 
     /// Sees that one more frame is written, and tells where those before it end. None where a control record would

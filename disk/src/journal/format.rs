@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use hedgerow_env::StoreId;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::record::{Class, HeaderCopy, Position, StreamTag};
+use super::record::{Class, HeaderCopy, Notes, Position, StreamTag};
 use crate::codec::{Reader, Writer, align_up, narrow, wide, word};
 
 const MAGIC: u32 = u32::from_le_bytes(*b"HGJF");
@@ -18,7 +18,11 @@ const VERSION: u16 = 2;
 const VERSION_WITHOUT_NOTE: u16 = 1;
 /// Flag of a frame that only records how far the journal is durable.
 const FLAG_MARK: u16 = 1;
-/// Bytes before the first record.
+/// Flag of a frame whose body begins with the notes that its header has no room for.
+const FLAG_ALL_NOTES: u16 = 2;
+/// The bytes of those.
+pub(super) const MORE_NOTES_BYTES: usize = size_of::<Notes>() - size_of::<u64>();
+/// Bytes before the body.
 pub(super) const FRAME_HEADER_BYTES: usize = 72;
 const FRAME_CHECKSUM_AT: usize = 64;
 const FRAME_POSITION_AT: usize = 32;
@@ -46,7 +50,9 @@ pub(super) struct FrameHeader {
     /// The oldest segment still needed when the frame was issued.
     pub(super) head: u64,
     /// What the owner of released records wanted to have known by then.
-    pub(super) note: u64,
+    pub(super) notes: Notes,
+    /// Otherwise the frame has only the first, as before feature level 25.
+    pub(super) has_all_notes: bool,
     pub(super) mark: bool,
 }
 
@@ -187,12 +193,14 @@ pub(super) fn encode_frame(
     body_bytes: usize,
     alignment: usize,
 ) -> Vec<Bytes> {
-    let mut start = Writer::with_capacity(FRAME_HEADER_BYTES);
+    let mut start = Writer::with_capacity(FRAME_HEADER_BYTES + MORE_NOTES_BYTES);
     start
         .u32(MAGIC)
         .u16(VERSION)
-        .u16(if frame.mark { FLAG_MARK } else { 0 })
-        .u64(frame.note)
+        .u16(
+            (u16::from(frame.mark) * FLAG_MARK) | (u16::from(frame.has_all_notes) * FLAG_ALL_NOTES),
+        )
+        .u64(frame.notes[0])
         .u64(frame.session)
         .u64(frame.sequence)
         .u64(frame.position)
@@ -203,10 +211,19 @@ pub(super) fn encode_frame(
     let mut hasher = Xxh3Default::new();
     hasher.update(&frame.store.0.to_le_bytes());
     hasher.update(&start.0);
+    let more_notes = &frame.notes[1..if frame.has_all_notes {
+        frame.notes.len()
+    } else {
+        1
+    }];
+    (more_notes.iter()).for_each(|note| hasher.update(&note.to_le_bytes()));
     for record in records {
         hasher.update(&record.encoded_header);
     }
     start.u64(hasher.digest());
+    for note in more_notes {
+        start.u64(*note);
+    }
 
     let used = FRAME_HEADER_BYTES + body_bytes;
     let padding = used.next_multiple_of(alignment) - used;
@@ -295,14 +312,15 @@ pub(super) fn decode_frame(
         VERSION_WITHOUT_NOTE if second == store.0 => 0,
         _ => return None,
     };
-    let header = FrameHeader {
+    let mut header = FrameHeader {
         store,
         session: reader.u64()?,
         sequence: reader.u64()?,
         position: reader.u64()?,
         watermark: reader.u64()?,
         head: reader.u64()?,
-        note,
+        notes: [note, 0, 0],
+        has_all_notes: flags & FLAG_ALL_NOTES != 0,
         mark: flags & FLAG_MARK != 0,
     };
     if header.position != position {
@@ -318,6 +336,11 @@ pub(super) fn decode_frame(
     hasher.update(&bytes[..FRAME_CHECKSUM_AT]);
     let mut records = Vec::new();
     let mut at = FRAME_HEADER_BYTES;
+    if header.has_all_notes {
+        at += MORE_NOTES_BYTES;
+        hasher.update(bytes[..body_end].get(FRAME_HEADER_BYTES..at)?);
+        header.notes = [note, reader.u64()?, reader.u64()?];
+    }
     for _ in 0..count {
         let rest = segment.slice(offset + at..offset + body_end);
         let place = Position(position + wide(at));

@@ -33,6 +33,7 @@ use hedgerow_env::{
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 
+pub(crate) use self::record::Notes;
 pub(crate) use check::FrameCursor;
 pub use driver::SILENCE_TIMEOUT;
 pub(crate) use format::is_segment_name;
@@ -407,10 +408,16 @@ impl Journal {
         }
     }
 
-    /// Has a number known to whoever opens the journal after records that are released from now on have
-    /// made room for others: each frame carries the highest one.
-    pub fn note(&self, note: u64) {
-        self.shared.core().note(note);
+    /// Has numbers known to whoever opens the journal after records that are released from now on have
+    /// made room for others: each frame carries the highest ones.
+    pub(crate) fn note(&self, notes: Notes) {
+        self.shared.core().note(notes);
+    }
+
+    /// Has frames carry all notes instead of the first, which no build below feature level 25 can read. Returns
+    /// whether that holds from the next frame on.
+    pub(crate) fn carry_all_notes(&self) -> bool {
+        self.shared.core().carry_all_notes()
     }
 
     /// Waits until a durable frame carries what was noted; not in a journal that is full to its last segment, which

@@ -44,8 +44,8 @@ pub(crate) struct JournalRecovery {
     pub(crate) damaged: Vec<DamagedRange>,
     /// Where this session begins.
     pub(crate) began_at: Position,
-    /// The last [`Journal::note`] that is known.
-    pub(crate) note: u64,
+    /// The highest of [`Journal::note`] that are known.
+    pub(crate) notes: super::Notes,
 }
 
 /// What a scan found, as far as it tells a faithful copy of a journal from another.
@@ -158,7 +158,7 @@ impl Opening {
             reported: scan.reported,
             next_sequence: scan.next_sequence,
             head: scan.head,
-            note: scan.note,
+            notes: scan.notes,
             available_end,
             last_headers: scan.last_headers,
             live: scan.live,
@@ -195,7 +195,7 @@ impl Opening {
             records: scan.records,
             damaged: scan.damaged,
             began_at,
-            note: scan.note,
+            notes: scan.notes,
         };
         Ok((journal, recovery))
     }

@@ -6,6 +6,9 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+/// Numbers that only rise, and that each frame carries for the journal's owner.
+pub(crate) type Notes = [u64; 3];
+
 /// A place in the journal's endless address space, in bytes. Positions of one store only grow, over
 /// all its starts; a record's position is its first byte.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

@@ -47,8 +47,8 @@ pub(super) struct Scan {
     pub(super) damaged: Vec<DamagedRange>,
     /// The oldest segment that was still needed.
     pub(super) head: u64,
-    /// The highest note of its owner.
-    pub(super) note: u64,
+    /// The highest notes of its owner.
+    pub(super) notes: super::Notes,
     /// Everything below was known to be durable.
     pub(super) watermark: u64,
     /// Where the next session starts.
@@ -154,8 +154,8 @@ impl Scanner {
         {
             scan = judge(&frames, self.segment_bytes, watermark, end);
         }
-        let notes = frames.iter().map(|frame| frame.header.note);
-        scan.note = notes.max().unwrap_or(0);
+        let highest = |at: usize| frames.iter().map(|frame| frame.header.notes[at]).max();
+        scan.notes = std::array::from_fn(|at| highest(at).unwrap_or(0));
         scan.unread = self.unread;
         scan
     }

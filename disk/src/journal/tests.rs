@@ -693,7 +693,7 @@ fn a_frame_without_a_note_is_read() {
     };
     let frame = decode(42, &bytes).expect("it is whole");
     assert!(frame.intact());
-    assert_eq!((frame.header.note, frame.records.len()), (0, 1));
+    assert_eq!((frame.header.notes, frame.records.len()), ([0; 3], 1));
     assert!(decode(43, &bytes).is_none(), "another store's");
     bytes[4] = 3;
     assert!(decode(42, &bytes).is_none(), "a version to come");

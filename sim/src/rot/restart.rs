@@ -100,6 +100,6 @@ fn footer(site: &Site, node: NodeIndex, path: &str, length: u64) -> Option<(u64,
     let trailer = site.world.drive_bytes(node, path, start, TRAILER_BYTES);
     let field = |at: usize| Some(u64::from_le_bytes(*trailer.get(at..)?.first_chunk()?));
     // A file that is reused keeps the trailer of its former segment until the new one is finished.
-    let is_own = path.ends_with(&format!("{:016x}.extent", field(16)?));
+    let is_own = path.contains(&format!("/{:016x}.", field(16)?));
     (is_own && trailer.starts_with(TRAILER_MAGIC)).then_some((field(24)?, field(32)?))
 }

@@ -4,6 +4,7 @@
 //! page cache and the product's read path, and a survey takes no virtual time.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use hedgerow_disk::{BLOBS_PAGE_MAX, PAGE_BYTES, Position, Store, StreamTag};
 use hedgerow_env::BlobName;
@@ -73,24 +74,38 @@ pub(super) fn units(site: &Site) -> Rows {
     let mut rows = Rows::new();
     for (node, store) in stores(site) {
         for name in blobs(&store) {
-            let place = store.payload_place(name);
-            if let Some((place, header)) = place.zip(store.blob_header(name)) {
+            if let Some((_, header)) = store.payload_place(name).zip(store.blob_header(name)) {
                 let header = decode(&header).expect("no header rots");
-                add_units(&mut rows, &site.world, node, place, &header);
+                add_units(&mut rows, &site.world, (node, &store), &header);
             }
         }
     }
     rows
 }
 
+/// Where each run of the bytes `range` of a blob's payload lies: its file, its offset and its length.
+fn runs(store: &Store, name: BlobName, range: Range<u64>) -> Vec<(String, u64, u64)> {
+    let (mut runs, mut at) = (Vec::<(String, u64, u64)>::new(), range.start);
+    while at < range.end {
+        let bytes = (at + 1).next_multiple_of(PAGE_BYTES as u64).min(range.end) - at;
+        let (path, offset) = store.byte_place(name, at).expect("it is in an extent");
+        match runs.last_mut() {
+            Some((_, start, length)) if *start + *length == offset => *length += bytes,
+            _ => runs.push((path, offset, bytes)),
+        }
+        at += bytes;
+    }
+    runs
+}
+
+/// A unit whose pages are scattered counts as its first run.
 fn add_units(
     rows: &mut Rows,
     world: &World,
-    node: NodeIndex,
-    (path, mut offset): (String, u64),
+    (node, store): (NodeIndex, &Store),
     header: &BlobHeader,
 ) {
-    let width = usize::from(header.name.container.read_quorum());
+    let (width, mut at) = (usize::from(header.name.container.read_quorum()), 0);
     for (row, unit) in (0..).zip(&header.units) {
         // It was trimmed, or is only listed in a fragment.
         if unit.stored_bytes == 0 {
@@ -98,17 +113,23 @@ fn add_units(
         }
         // The last row of a coded blob may be short.
         let needed = width.min(header.blob_units().len() - usize::from(row) * width);
-        let stored = world.drive_bytes(node, &path, offset, unit.stored_bytes as usize);
+        let mut runs = runs(store, header.name, at..at + u64::from(unit.stored_bytes));
+        let read = |(path, offset, bytes): &(String, u64, u64)| {
+            let bytes = usize::try_from(*bytes).expect("a unit is small");
+            world.drive_bytes(node, path, *offset, bytes)
+        };
+        let stored = Vec::from_iter(runs.iter().flat_map(read));
+        let (path, offset, bytes) = runs.swap_remove(0);
         let row = rows.entry((header.name, row));
         row.or_insert_with(|| Row::new(needed)).pieces.push(Piece {
             node,
-            path: path.clone(),
+            path,
             offset,
-            bytes: unit.stored_bytes.into(),
+            bytes,
             position: header.position(),
             is_intact: unit.digest_of(&stored) == unit.digest,
         });
-        offset += u64::from(unit.stored_bytes);
+        at += u64::from(unit.stored_bytes);
     }
 }
 

@@ -46,12 +46,10 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     plan.faults.sort_by_key(|fault| fault.at_ns);
 }
 
-/// One copy of a blob, and where its payload lies.
+/// One copy of a blob in an extent.
 struct Copy {
     node: NodeIndex,
-    store: StoreId,
-    path: String,
-    offset: u64,
+    store: Store,
     bytes: u64,
 }
 
@@ -97,9 +95,11 @@ impl ScatteredRot {
                 }
                 let (name, mut copies) = take_one(&mut spared, random);
                 let copy = copies.swap_remove(random.index(copies.len()));
-                cluster.note_rotten(name, copy.store);
-                let offset = copy.offset + random.below(copy.bytes);
-                world.apply(&FaultAction::RotAt(copy.node, copy.path, offset));
+                cluster.note_rotten(name, copy.store.id());
+                if let Some((path, offset)) = copy.store.byte_place(name, random.below(copy.bytes))
+                {
+                    world.apply(&FaultAction::RotAt(copy.node, path, offset));
+                }
             }
         }
     }
@@ -123,13 +123,11 @@ impl ScatteredRot {
         }
         let copy = |name: BlobName, holder: &StoreId| {
             let (node, store) = stores.get(holder)?;
-            let (path, offset) = store.payload_place(name)?;
+            store.payload_place(name)?;
             let bytes = u64::from(store.blob_length(name)?);
             (bytes > 0).then_some(Copy {
                 node: *node,
-                store: *holder,
-                path,
-                offset,
+                store: store.clone(),
                 bytes,
             })
         };

@@ -275,10 +275,13 @@ pub(super) fn count_disk_call(node: NodeIndex, kind: EventKind, path: &str, byte
                 counts.read_bytes += bytes;
             }
             EventKind::DiskWrite => {
-                let destination = match path.rsplit('.').next() {
-                    Some("journal") => Destination::Journal,
-                    Some("extent" | "pages") if window.is_worker => Destination::Cleaner,
-                    Some("extent" | "pages") => Destination::Direct,
+                // An open file keeps the name that it had as a spare.
+                let ending = path.rsplit('.').next().unwrap_or_default();
+                let has_blobs = ["extent", "pages"].contains(&ending) || path.contains("/spare-");
+                let destination = match ending {
+                    "journal" => Destination::Journal,
+                    _ if has_blobs && window.is_worker => Destination::Cleaner,
+                    _ if has_blobs => Destination::Direct,
                     _ => Destination::Metadata,
                 };
                 counts.writes += 1;

@@ -1,5 +1,5 @@
-//! The mutants of how hosts log in and reach a gateway, of the trash, of rot, of recoveries and
-//! of the migration. They end the catalogue.
+//! The mutants of how hosts log in and reach a gateway, of the trash, of rot, of recoveries,
+//! of the migration and of aged disks. They end the catalogue.
 
 /// Declares the catalogue from the given mutants and these.
 macro_rules! catalogue_with_hosts {
@@ -107,6 +107,24 @@ macro_rules! catalogue_with_hosts {
         FullNodeEvicts = "full-node-evicts",
         /// The report on a clone does not look at its ancestors' containers.
         ReportOmitsAncestors = "report-omits-ancestors",
+        /// The cleaner's copies lie among new writes.
+        CopiesAmongFresh = "copies-among-fresh",
+        /// The cleaner takes the emptiest segment, whatever its age.
+        CleanerIgnoresAge = "cleaner-ignores-age",
+        /// A start judges each unfinished segment by the note of the newest, whichever stream that is of.
+        StreamsShareNote = "streams-share-note",
+        /// The first page of each surviving blob counts as free.
+        LivePageReused = "live-page-reused",
+        /// Pages are reused while the segment that had them still exists.
+        PagesReusedEarly = "pages-reused-early",
+        /// A paged blob is acknowledged without a sync of its page file.
+        PagesNotSynced = "pages-not-synced",
+        /// A page file is removed with a segment, although that has a successor.
+        PageFileRemovedEarly = "page-file-removed-early",
+        /// Map entries are joined although a snapshot sees only one of them.
+        JoinCrossesSnapshot = "join-crosses-snapshot",
+        /// No map entries are joined that a snapshot sees.
+        NoJoinUnderSnapshot = "no-join-under-snapshot",
     }};
 }
 

@@ -139,6 +139,9 @@ pub(crate) async fn keep_reported(
         if noted_level < state.feature_level {
             noted_level = stores.note_level(state.feature_level).await;
         }
+        if noted_level >= hedgerow_protocol::LEVEL_SAFE_DEFAULTS {
+            stores.use_streams();
+        }
         for store in &listed {
             // A suspect store gets few writes, and only a write shows whether it is still slow.
             let row = state.store(store.id());

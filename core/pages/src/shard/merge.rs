@@ -1,7 +1,6 @@
 //! SCATTERED finds ranges that lie in many small pieces, and MERGE moves them to one blob.
 //!
-//! Invariants: those of RELOCATE, except that joined entries share the newest of their versions. That
-//! is done only where no snapshot sees them and no commit can come between them. A merged group has
+//! Invariants: those of RELOCATE, except that neighbours are joined (`join`). A merged group has
 //! fewer changes of blob or unit along its addresses than before, so merging ends.
 //! Does not: move history rows. The blobs that only they keep alive become mostly dead.
 
@@ -16,10 +15,11 @@ use hedgerow_protocol::{
 
 use super::apply::{Apply, Stop};
 use super::counters::{self, Counter};
+use super::join;
 use super::map::{self, Entry, LayerAt};
 use super::query::{SPARSE_STEP_ROWS, view_of};
 use super::relocate::{apply_once, change_map, check_shape};
-use super::tables::{self, standing_fence};
+use super::tables;
 use crate::state::{StateError, View};
 
 /// The blocks of a full blob. Groups end at multiples of it, as large writes and reads do.
@@ -205,59 +205,7 @@ pub(super) fn merge(apply: &mut Apply<'_>, command: &Relocate) -> Result<ShardOu
     check_shape(command, false)?;
     apply_once(apply, command, |apply, name| {
         let moved = change_map(apply, command, name)?;
-        join_entries(apply, command, name)?;
+        join::after_merge(apply, command, name)?;
         Ok(moved)
     })
-}
-
-/// Whether `next` goes on where `entry` ends, in the addresses and in one unit.
-fn is_continued(entry: &Entry, next: &Entry) -> bool {
-    let offset = |entry: &Entry| match entry.target {
-        MapTarget::Data {
-            unit_offset_blocks, ..
-        } => u32::from(unit_offset_blocks),
-        MapTarget::Hole => 0,
-    };
-    entry.end() == next.first_block
-        && unit_of(entry) == unit_of(next)
-        && offset(entry) + entry.blocks == offset(next)
-}
-
-/// Replaces each run of entries that follow one another in a unit of the blob `name` by one entry.
-fn join_entries(apply: &mut Apply<'_>, command: &Relocate, name: BlobName) -> Result<(), Stop> {
-    let (container, merger) = (command.container, command.writer);
-    let (floor, row) = (apply.floor(container.disk)?, apply.container(container)?);
-    let fence = standing_fence(floor.as_ref(), row.as_ref());
-    let low_water = apply.marks(container, merger)?.low_water();
-    let retention = apply.retention(container.disk)?;
-    let may_join = |entry: &Entry| {
-        let Version { writer, sequence } = entry.version;
-        let is_settled = if writer == merger {
-            sequence < low_water
-        } else {
-            fence.is_some_and(|fence| !fence.admits(writer))
-        };
-        let is_new = unit_of(entry).is_some_and(|(blob, _)| blob == name);
-        is_new && is_settled && writer >= retention.keep_below
-    };
-    let at = LayerAt::of(container, command.layer);
-    let moves = &command.moves;
-    let runs = moves.chunk_by(|one, next| one.first_block + one.blocks == next.first_block);
-    for run in runs.filter(|run| run.len() > 1) {
-        let last = run[run.len() - 1];
-        let end = last.first_block + last.blocks;
-        let mut entries = map::overlapping(apply.view(), at, run[0].first_block, end)?;
-        entries.retain(may_join);
-        for pieces in entries.chunk_by(is_continued).filter(|run| run.len() > 1) {
-            let mut joined = pieces[0];
-            map::delete_entry(apply, container, at, &joined)?;
-            for piece in &pieces[1..] {
-                joined.blocks += piece.blocks;
-                joined.version = joined.version.max(piece.version);
-                map::delete_entry(apply, container, at, piece)?;
-            }
-            map::put_entry(apply, container, at, &joined)?;
-        }
-    }
-    Ok(())
 }

@@ -34,6 +34,7 @@ mod grain_audit;
 mod grains;
 pub mod history;
 pub mod inspect;
+mod join;
 mod keys;
 pub(crate) mod loss;
 mod lost_blocks;

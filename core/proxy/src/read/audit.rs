@@ -102,13 +102,26 @@ impl MapReader {
 }
 
 /// The first place where two maps of one range name different writes. Moves change blobs but not
-/// versions, and holes lose their versions.
+/// versions, a prune's joins do the opposite, and holes lose their versions.
 fn difference(saved: &[KnownExtent], current: &[KnownExtent]) -> Option<String> {
     let write = |extent: &KnownExtent| (extent.target != MapTarget::Hole).then_some(extent.version);
+    let bytes = |extent: &KnownExtent| match extent.target {
+        MapTarget::Data {
+            blob,
+            unit,
+            unit_offset_blocks,
+            ..
+        } => Some((
+            blob,
+            unit,
+            extent.first_block.wrapping_sub(unit_offset_blocks.into()),
+        )),
+        MapTarget::Hole => None,
+    };
     saved.iter().find_map(|old| {
         let blocks = old.first_block..old.first_block + old.blocks;
         let mut overlapping = current.iter().filter(|new| new.overlaps(&blocks));
-        let new = overlapping.find(|new| write(new) != write(old))?;
+        let new = overlapping.find(|new| write(new) != write(old) && bytes(new) != bytes(old))?;
         Some(format!("the saved map has {old:?}, the shard {new:?}"))
     })
 }

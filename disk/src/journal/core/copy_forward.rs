@@ -131,7 +131,7 @@ mod tests {
             reported: 0,
             next_sequence: 1,
             head: 0,
-            note: 0,
+            notes: [0; 3],
             available_end: config.segments,
             last_headers: Vec::new(),
             live: BTreeMap::new(),

@@ -31,7 +31,7 @@ const ROTATIONS: u64 = 10;
 /// Under skew, all but one of so many writes go to one part in so many of the disk.
 const SKEW: u64 = 10;
 /// Of a block, what its rows and headers take in a pool.
-const METADATA_SHARE: u64 = 32;
+const METADATA_SHARE: u64 = 16;
 
 /// One measurement.
 #[derive(Debug, Clone, Copy)]
@@ -122,7 +122,8 @@ impl Steady {
         let room = space.used_bytes() + space.available_bytes;
         let used = (room * u64::from(self.full_percent) / 100).saturating_sub(space.used_bytes());
         let data = used * METADATA_SHARE / (METADATA_SHARE + 1);
-        let disk_bytes = data * ROTATIONS / (ROTATIONS + u64::from(self.has_snapshots)) >> 20 << 20;
+        let live = data * ROTATIONS / (ROTATIONS + u64::from(self.has_snapshots));
+        let disk_bytes = live - live % u64::from(LARGE_BYTES);
         let addresses = (
             bed.cluster.address(GATEWAY),
             format!("{}:{NBD_PORT}", bed.world.spec(GATEWAY).name),

@@ -41,7 +41,7 @@ pub(in crate::shard) fn version_of(
 }
 
 /// A revert gives its entries its first sequence, and the blob of another write.
-fn may_be_restored(entry: &Entry) -> bool {
+pub(in crate::shard) fn may_be_restored(entry: &Entry) -> bool {
     let MapTarget::Data { blob, .. } = entry.target else {
         return false;
     };

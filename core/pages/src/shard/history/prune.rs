@@ -17,7 +17,7 @@ use crate::shard::apply::{Apply, Stop};
 use crate::shard::attempt::malformed;
 use crate::shard::map::{self, Entry, LayerAt};
 use crate::shard::partition::history as partition;
-use crate::shard::{counters, fence, keys};
+use crate::shard::{counters, fence, join, keys};
 use crate::state::StateError;
 
 /// The end of a deleted disk's last gap.
@@ -149,9 +149,11 @@ pub(super) fn prune(apply: &mut Apply<'_>, prune: &Prune) -> Result<ShardOutcome
         let at = LayerAt::of(container, prune.layer);
         let next = match position {
             Position::History(suffix) if is_indexed && suffix.is_empty() => {
-                return prune_indexed(apply, at, &gaps, &suffix, budget);
+                return prune_indexed(apply, (container, at), &gaps, &suffix, budget);
             }
-            Position::Index(suffix) => return prune_indexed(apply, at, &gaps, &suffix, budget),
+            Position::Index(suffix) => {
+                return prune_indexed(apply, (container, at), &gaps, &suffix, budget);
+            }
             Position::History(suffix) => prune_history(apply, at, &gaps, &suffix, budget)?,
             Position::Map(block) => prune_map(apply, container, at, &gaps, block, budget)?,
             Position::RowHistory(suffix) => {
@@ -182,7 +184,7 @@ pub(super) fn prune(apply: &mut Apply<'_>, prune: &Prune) -> Result<ShardOutcome
 /// Prunes the rows of both histories that the index finds in the gaps, as far as the budget goes.
 fn prune_indexed(
     apply: &mut Apply<'_>,
-    at: LayerAt,
+    (container, at): (ContainerId, LayerAt),
     gaps: &Gaps,
     suffix: &[u8],
     budget: &mut Budget,
@@ -202,7 +204,7 @@ fn prune_indexed(
             let row = Indexed::decode(&key)?;
             if gaps.contains(row.writer, row.overwriter) {
                 suffix = [&key[prefix.len()..], &[0]].concat();
-                remove(apply, &row.key, budget)?;
+                remove(apply, (container, at), &row.key, budget)?;
                 continue;
             }
             let Some((overwriter, writer)) = gaps.seek(row.overwriter, row.writer) else {
@@ -217,15 +219,22 @@ fn prune_indexed(
     }
 }
 
-/// Removes the row `key` of either history.
-fn remove(apply: &mut Apply<'_>, key: &[u8], budget: &mut Budget) -> Result<(), StateError> {
+/// Removes the row `key` of either history, and joins the map entries that only its snapshot kept apart.
+fn remove(
+    apply: &mut Apply<'_>,
+    place: (ContainerId, LayerAt),
+    key: &[u8],
+    budget: &mut Budget,
+) -> Result<(), StateError> {
     let value = apply.view().get(key)?;
     let value =
         value.ok_or_else(|| StateError::Damaged("an indexed history row is gone".into()))?;
     budget.spend(CHANGE_WORK + value.len() / 1024);
     apply.delete(key)?;
     if key[0] == keys::HISTORY {
-        release(apply, &HistoryRow::decode(key, &value)?.1.entry)?;
+        let removed = HistoryRow::decode(key, &value)?.1.entry;
+        release(apply, &removed)?;
+        budget.spend(join::after_prune(apply, place, &removed)?);
     }
     Ok(())
 }

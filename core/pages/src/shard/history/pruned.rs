@@ -1,5 +1,5 @@
 //! The gaps that a shard has begun to prune, from feature level 25 on. They tell a recovery which
-//! snapshots of an outdated root have lost their rows.
+//! snapshots of an outdated root have lost their rows, and a join (`crate::shard::join`) where no snapshot lies.
 //!
 //! Invariant: a gap replaces those that begin within it, so a disk has about one for each snapshot.
 
@@ -41,6 +41,19 @@ pub(super) fn record(
         apply.put(&from, &Put::value().u64(next.0).done())?;
     }
     Ok(())
+}
+
+/// The gap that has `writer`.
+pub(in crate::shard) fn gap_of(
+    view: &dyn View,
+    disk: VirtualDiskId,
+    writer: WriterId,
+) -> Result<Option<WriterGap>, StateError> {
+    let end = after_prefix(&prefix(disk).u64(writer.0).done());
+    let Some((key, value)) = view.last(&prefix(disk).done(), &end)? else {
+        return Ok(None);
+    };
+    Ok(Some(decode(&key, &value)?.1).filter(|gap| writer < gap.next))
 }
 
 /// Forgets the gaps of a disk that is dropped.

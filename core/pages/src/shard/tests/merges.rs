@@ -53,7 +53,7 @@ fn listed_on(
 }
 
 /// Moves `extents` to one blob with units of 64 KiB, as a proxy does.
-fn merge_of(extents: &[MapExtent], sequence: u64, low_water: u64) -> Relocate {
+pub(super) fn merge_of(extents: &[MapExtent], sequence: u64, low_water: u64) -> Relocate {
     let mut at = 0;
     let one = |extent: &MapExtent| {
         let MapTarget::Data {

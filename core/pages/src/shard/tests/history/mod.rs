@@ -4,6 +4,7 @@
 mod changes;
 mod clustered;
 mod counters;
+mod joins;
 mod moves;
 mod partitions;
 mod prunes;
