@@ -172,6 +172,10 @@ struct Run {
     is_strict: bool,
     /// The process tests, in their order.
     scenarios: Vec<&'static Scenario>,
+    /// The files of the change.
+    changed: Vec<String>,
+    /// Whether process tests that cover none of those are left out when the run would take over an hour.
+    has_time_limit: bool,
     progress: Progress,
 }
 
@@ -196,10 +200,12 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
         is_long: options.long,
         is_strict: std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&&*value)),
         scenarios: Vec::new(),
+        changed: crate::changes::files(options.since.as_deref())?,
+        has_time_limit: !options.long && !options.quick,
         progress: Progress::new(),
     };
     match is_root || !options.quick {
-        true => run.scenarios = processes::choose(options)?,
+        true => run.scenarios = processes::choose(options, &run.changed),
         false => run
             .progress
             .note("left out: the process tests, which need root".into()),

@@ -1,6 +1,6 @@
 //! fio verifies an aged disk on pools that are 80 % full, through `kill -9` and power cuts.
 //!
-//! Random overwrites keep merging and the cleaner at work. In each round fio gives every block of
+//! Random overwrites keep merging, the cleaner and the reuse of pages at work. In each round fio gives every block of
 //! the disk's first half a new pattern, and a fault strikes meanwhile. The second half keeps its
 //! pattern, but shares blobs and segments with the first half, so the cleaner copies it. Both
 //! halves are then verified.
@@ -30,7 +30,7 @@ const DISK_BYTES: u64 = 128 << 20;
 const HOT: Range<u64> = 0..DISK_BYTES / 2;
 const COLD: Range<u64> = DISK_BYTES / 2..DISK_BYTES;
 /// Beside its journal and reserve, such a pool is about 80 % full with the disk and its metadata.
-const CAPACITY_BYTES: u64 = 1350 << 20;
+const CAPACITY_BYTES: u64 = 1358 << 20;
 /// From 89 % on the write log is closed.
 const USED_PERCENT: Range<u64> = 74..87;
 /// More than the pools' spare space, so the cleaner must run.
@@ -51,12 +51,8 @@ enum Fault {
     PowerCut,
 }
 
-const FAULTS: [Fault; 4] = [
-    Fault::PowerCut,
-    Fault::KillAll,
-    Fault::KillOne,
-    Fault::PowerCut,
-];
+const KILLS: [Fault; 2] = [Fault::KillAll, Fault::KillOne];
+const POWER_CUTS: usize = 20;
 
 /// A cluster on a device whose power can be cut, and a host.
 struct Rig {
@@ -84,10 +80,12 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
     let percent = step("the pools are about 80 % full", || {
         rig.cluster.wait_for("status", is_full)
     })?;
-    let mut dropped_bytes = 0;
-    for (round, fault) in (1..).zip(FAULTS) {
+    let (mut dropped_bytes, mut reusing_rounds) = (0, 0);
+    let faults = KILLS.into_iter().chain([Fault::PowerCut; POWER_CUTS]);
+    for (round, fault) in (1..).zip(faults) {
         step(&format!("overwrite half of it, with {fault:?}"), || {
             let mut fio = rig.under_way(round)?;
+            reusing_rounds += usize::from(rig.has_reused_page_file()?);
             dropped_bytes += rig.strike(fault)?;
             fio.finish(PASS_TIMEOUT)?;
             rig.cluster.wait_until_whole()
@@ -97,9 +95,13 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
             rig.verify(&COLD, 0)
         })?;
     }
-    let (faults, kibibytes) = (FAULTS.len(), dropped_bytes >> 10);
+    ensure!(
+        reusing_rounds > POWER_CUTS / 2,
+        "pages were reused in only {reusing_rounds} rounds"
+    );
     Ok(format!(
-        "{faults} faults at {percent} % full; the device dropped {kibibytes} KiB"
+        "{POWER_CUTS} power cuts at {percent} % full; the device dropped {} KiB",
+        dropped_bytes >> 10
     ))
 }
 
@@ -165,6 +167,18 @@ impl Rig {
             |count| (count.as_f64()? >= goal).then_some(()),
         )?;
         Ok(fio)
+    }
+
+    /// Whether the first node has a page file that has passed to a later segment.
+    fn has_reused_page_file(&self) -> anyhow::Result<bool> {
+        let mount = &self.disk.as_ref().context("nothing is mounted")?.mount;
+        let is_successor = |name: &str| {
+            let (number, rest) = name.split_once('.')?;
+            Some(number.trim_start_matches('0') != rest.split_once('-')?.0)
+        };
+        let files = std::fs::read_dir(mount.join("node-1/pool-0/extents"))?.flatten();
+        let mut names = files.filter_map(|file| file.file_name().into_string().ok());
+        Ok(names.any(|name| name.ends_with(".extent") && is_successor(&name) == Some(true)))
     }
 
     /// Also starts the nodes again. Returns the bytes that the device's cache has lost.

@@ -130,6 +130,7 @@ pub(crate) fn command(options: &Options) -> anyhow::Result<()> {
         rounds: options.repeat.get(),
         on_failure: &|| has_failed.set(true),
         is_stopped: &|| has_failed.get() && !options.keep_going,
+        late_from: &|| None,
     }
     .run()?;
     for (word, lines) in [("repeated", &results.repeated), ("failed", &results.failed)] {

@@ -83,7 +83,7 @@ impl Scenario {
         self.name.starts_with("jepsen-")
     }
 
-    fn covers_any(&self, files: &[String]) -> bool {
+    pub(crate) fn covers_any(&self, files: &[String]) -> bool {
         let mut prefixes = self.paths.split_whitespace();
         prefixes.any(|prefix| files.iter().any(|file| file.starts_with(prefix)))
     }

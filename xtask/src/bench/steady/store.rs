@@ -27,7 +27,7 @@ const BALLAST: &str = "ballast";
 const BALLAST_DISK_BYTES: u64 = 1 << 40;
 /// A pool's metadata before it has data. Too low a guess only makes the pool grow.
 const FIRST_METADATA_BYTES: u64 = 48 << 20;
-/// The cleaner's reserve has two segments, of at least this size.
+/// The cleaner's reserve has three segments, of at least this size.
 const SEGMENT_BYTES: u64 = 8 << 20;
 
 pub(super) trait Store {
@@ -80,7 +80,7 @@ fn with_reserve(bytes: u64) -> u64 {
 
 /// The capacity of a pool that `bytes` of data fill to about `percent`.
 pub(super) fn capacity_for(bytes: u64, percent: u64) -> u64 {
-    with_reserve(JOURNAL_BYTES + 2 * SEGMENT_BYTES + (bytes + FIRST_METADATA_BYTES) * 100 / percent)
+    with_reserve(JOURNAL_BYTES + 3 * SEGMENT_BYTES + (bytes + FIRST_METADATA_BYTES) * 100 / percent)
 }
 
 impl HedgerowStore {

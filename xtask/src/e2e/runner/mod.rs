@@ -32,6 +32,8 @@ pub(crate) struct Runner<'a> {
     pub(crate) on_failure: &'a dyn Fn(),
     /// Whether to start no further test.
     pub(crate) is_stopped: &'a dyn Fn() -> bool,
+    /// The place in `scenarios` from which tests no longer start, once time is short.
+    pub(crate) late_from: &'a dyn Fn() -> Option<usize>,
 }
 
 /// What a run found.
@@ -42,6 +44,8 @@ pub(crate) struct Results {
     pub(crate) repeated: Vec<String>,
     /// The name of each test that failed, with the first line of its cause.
     pub(crate) failed: Vec<String>,
+    /// The tests for which there was no time.
+    pub(crate) left_out: Vec<&'static str>,
     /// The whole report of each failure.
     reports: Vec<String>,
 }
@@ -75,6 +79,10 @@ impl Runner<'_> {
             loop {
                 if (self.is_stopped)() {
                     queue.close();
+                }
+                if let Some(first) = (self.late_from)() {
+                    let places = queue.leave_out_from(first).into_iter();
+                    results.left_out.extend(places.map(|at| tests[at].0.name));
                 }
                 while let Some(job) = queue.start() {
                     let (scenario, round) = tests[job.index];

@@ -73,6 +73,15 @@ impl Queue {
         self.slots = 0;
     }
 
+    /// Starts none of the tests from the place `first` on that still wait for their first run. Returns their places.
+    pub(super) fn leave_out_from(&mut self, first: usize) -> Vec<usize> {
+        let is_left_out = |job: &Job| job.index >= first && !job.is_repeat;
+        let left_out = self.waiting.iter().filter(|job| is_left_out(job));
+        let places = left_out.map(|job| job.index).collect();
+        self.waiting.retain(|job| !is_left_out(job));
+        places
+    }
+
     pub(super) fn is_running(&self) -> bool {
         !self.running.is_empty()
     }
@@ -96,6 +105,15 @@ mod tests {
         let first = started(&mut queue);
         assert_eq!(indexes(&first), [0, 2, 3]);
         queue.finish(first[0]);
+        assert_eq!(indexes(&started(&mut queue)), [1]);
+    }
+
+    #[test]
+    fn only_later_tests_that_have_not_begun_are_left_out() {
+        let mut queue = Queue::new(2, [true, true, false, false].into_iter());
+        let first = started(&mut queue);
+        assert_eq!(queue.leave_out_from(2), [3]);
+        first.into_iter().for_each(|job| queue.finish(job));
         assert_eq!(indexes(&started(&mut queue)), [1]);
     }
 
