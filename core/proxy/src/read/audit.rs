@@ -6,6 +6,7 @@
 
 use std::sync::Mutex;
 
+use hedgerow_env::VirtualDiskId;
 use hedgerow_protocol::{GrainMask, MapTarget};
 
 use super::MapReader;
@@ -63,7 +64,7 @@ impl MapReader {
         let mut current = known_extents(&view);
         if commits() == Some(before) {
             audit.pages += 1;
-            if let Some(difference) = difference(&saved, &current) {
+            if let Some(difference) = difference(container.id.disk, &saved, &current) {
                 let id = container.id;
                 audit.differences.push(format!("{id}: {difference}"));
             }
@@ -101,10 +102,9 @@ impl MapReader {
     }
 }
 
-/// The first place where two maps of one range name different writes. Moves change blobs but not
-/// versions, a prune's joins do the opposite, and holes lose their versions.
-fn difference(saved: &[KnownExtent], current: &[KnownExtent]) -> Option<String> {
-    let write = |extent: &KnownExtent| (extent.target != MapTarget::Hole).then_some(extent.version);
+/// Whether `new` has only the version of a neighbour instead of `old`'s. Others than the holder of `disk` join
+/// entries: a prune in place, and an ancestor's holder as it merges.
+fn is_joined(disk: VirtualDiskId, old: &KnownExtent, new: &KnownExtent) -> bool {
     let bytes = |extent: &KnownExtent| match extent.target {
         MapTarget::Data {
             blob,
@@ -118,10 +118,28 @@ fn difference(saved: &[KnownExtent], current: &[KnownExtent]) -> Option<String> 
         )),
         MapTarget::Hole => None,
     };
+    let (Some(before), Some(now)) = (bytes(old), bytes(new)) else {
+        return false;
+    };
+    let (home, merger) = (now.0.container.home(), now.0.writer);
+    let is_merged_by_ancestor = home.disk != disk
+        && home == before.0.container.home()
+        && new.version.is_some_and(|version| version.writer < merger);
+    old.version < new.version && (before == now || is_merged_by_ancestor)
+}
+
+/// The first place where two maps of one range of `disk` name different writes. Moves change blobs but not
+/// versions, and holes lose their versions.
+fn difference(
+    disk: VirtualDiskId,
+    saved: &[KnownExtent],
+    current: &[KnownExtent],
+) -> Option<String> {
+    let write = |extent: &KnownExtent| (extent.target != MapTarget::Hole).then_some(extent.version);
     saved.iter().find_map(|old| {
         let blocks = old.first_block..old.first_block + old.blocks;
         let mut overlapping = current.iter().filter(|new| new.overlaps(&blocks));
-        let new = overlapping.find(|new| write(new) != write(old) && bytes(new) != bytes(old))?;
+        let new = overlapping.find(|new| write(new) != write(old) && !is_joined(disk, old, new))?;
         Some(format!("the saved map has {old:?}, the shard {new:?}"))
     })
 }
