@@ -240,7 +240,9 @@ fn new_blobs_take_the_dead_pages_and_the_live_ones_stay_where_they_are() {
         let part = store.held_blob(name(4)).await.unwrap();
         let part = part.read_unverified(100..20_000).await;
         assert!(part == Some(payload(4).slice(100..20_000)));
-        check(&store, 1, ALL & !0b111).await;
+        for sequence in 0..4 {
+            check(&store, sequence, ALL & !0b111).await;
+        }
     });
 }
 

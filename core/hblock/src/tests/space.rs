@@ -88,7 +88,7 @@ fn a_segment_is_freed_as_soon_as_its_last_blob_is_deleted() {
 #[test]
 fn a_write_log_grows_only_while_there_is_room_to_drain_it() {
     // The journal takes 2 MiB of it.
-    on_pool(3300 << 10, |_, store, pool| async move {
+    on_pool(4000 << 10, |_, store, pool| async move {
         let mut logged = 0;
         let refusal = loop {
             let (mut header, payload) = blob(logged + 1, 8);

@@ -27,7 +27,7 @@ async fn paired() -> (Cluster, Machine, Machine) {
 async fn paired_in(mut world: Cluster) -> (Cluster, Machine, Machine) {
     world.has_portals = true;
     let ams = start(&mut world, 1, 1).await;
-    (world.has_portals, world.large_pool_bytes) = (false, 104 * MIB);
+    (world.has_portals, world.large_pool_bytes) = (false, 112 * MIB);
     let fra = start(&mut world, 2, 2).await;
     let token = invite(&ams, "fra", None).await;
     add(&fra, &token, None).await.unwrap();
