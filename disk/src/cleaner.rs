@@ -202,19 +202,28 @@ async fn clean_segment(inner: &Inner, segment: u64) -> Result<(), DiskError> {
     move_batch(inner, batch).await
 }
 
-/// The payloads of `batch`, from one sequential read; `None` where that does not show them intact.
+/// The payloads of `batch`, from few large reads; `None` where those do not show them intact.
 async fn read_together(inner: &Inner, batch: &[Live]) -> Vec<Option<Bytes>> {
     let places = || batch.iter().map(|(_, place, _)| *place);
-    let Some(first) = places().min().filter(|first| !first.is_paged) else {
-        return vec![None; batch.len()];
+    let Some(first) = places().min() else {
+        return Vec::new();
     };
-    let ends = places().map(|place| place.offset + u64::from(place.bytes));
-    let span = first.offset..ends.max().unwrap_or(first.offset);
-    let read = inner.extents.read_span(first.segment, span).await;
+    let read = if first.is_paged {
+        let entries = Vec::from_iter(batch.iter().map(|(.., meta)| &**meta));
+        inner.extents.read_scattered(first.segment, &entries).await
+    } else {
+        let ends = places().map(|place| place.offset + u64::from(place.bytes));
+        let span = first.offset..ends.max().unwrap_or(first.offset);
+        inner.extents.read_span(first.segment, span).await
+    };
     let (mut payloads, mut slice) = (Vec::with_capacity(batch.len()), Timeslice::new(&inner.env));
+    let mut end = 0;
     for (_, place, meta) in batch {
-        let start = narrow(place.payload_at(meta) - first.offset);
-        let end = start + narrow(meta.payload_bytes.into());
+        let start = match first.is_paged {
+            true => end,
+            false => narrow(place.payload_at(meta) - first.offset),
+        };
+        end = start + narrow(meta.payload_bytes.into());
         let read = read.as_ref().filter(|read| end <= read.len());
         let payload = read.map(|read| read.slice(start..end));
         payloads.push(payload.filter(|payload| chunks_match(payload, &meta.sums)));

@@ -234,14 +234,22 @@ fn spare_room(inner: &Inner, free_bytes: u64) -> u64 {
     on_file_system.min(room.free(WriteClass::Client))
 }
 
-/// What was copied dies on disk only after this: nothing but the note tells of copies that never arrived.
+/// What was copied dies on disk only after this. Until then a start takes a damaged copy for a torn one.
 pub(crate) async fn await_note(inner: &Inner) -> Result<(), DiskError> {
     let noted = inner.journal.noted().await;
-    noted.map_err(|stopped| DiskError::Device {
+    let is_noted = noted.map_err(|stopped| DiskError::Device {
         path: inner.directory.clone(),
         operation: "compact",
         reason: stopped.to_string(),
-    })
+    })?;
+    if !is_noted {
+        // A footer tells the same, and needs no room in the journal.
+        let open = Stream::ALL.map(|it| inner.extents.open_number(it));
+        for open in open.into_iter().flatten() {
+            inner.extents.finish_if_open(open).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Moves finished segments' entries from the memtable to a run, if there are enough of them.

@@ -10,6 +10,7 @@ use hedgerow_protocol::{
 };
 
 use super::*;
+use crate::journal::{Record, StreamTag};
 use crate::store::tests::{config, name};
 use crate::testing::World;
 use crate::{Incarnation, ReadError, Recovery};
@@ -247,6 +248,22 @@ fn new_blobs_take_the_dead_pages_and_the_live_ones_stay_where_they_are() {
 }
 
 #[test]
+fn the_cleaner_reads_the_scattered_pages_of_several_blobs_in_their_order() {
+    session(&World::new(10), |store, _| async move {
+        half_dead_file(&store).await;
+        put(&store, 4).await;
+        let (new, old) = (store.inner.entry(name(4)), store.inner.entry(name(1)));
+        let (new, old) = (new.await.unwrap(), old.await.unwrap());
+        let (segment, entries) = (
+            new.location.place().unwrap().segment,
+            [&*new.meta, &old.meta],
+        );
+        let read = store.inner.extents.read_scattered(segment, &entries).await;
+        assert!(read.unwrap() == [payload(4), payload(1).slice(3 * PAGE_BYTES..)].concat());
+    });
+}
+
+#[test]
 fn no_page_is_reused_while_a_read_may_want_it() {
     session(&World::new(2), |store, _| async move {
         let file = half_dead_file(&store).await;
@@ -311,6 +328,53 @@ fn the_loss_of_the_last_entries_of_any_stream_is_noticed() {
         let names_lost = session(&world, |_, recovery| async move { recovery.names_lost });
         assert!(names_lost, "{ending}");
     }
+}
+
+/// Leaves the journal no room for a note.
+async fn fill_journal(store: &Store) {
+    let journal = &store.inner.journal;
+    let record = || Record::new(StreamTag::HBLOCK, 0, Bytes::new());
+    while let Ok(receipt) = journal.append(record()) {
+        receipt.durable().await.unwrap();
+    }
+    while journal.noted().await.unwrap() {}
+}
+
+#[test]
+fn damage_to_what_moved_beside_a_full_journal_is_not_taken_for_a_torn_write() {
+    for is_copied in [false, true] {
+        let world = World::new(8);
+        let (path, at) = session(&world, move |store, _| async move {
+            half_dead_file(&store).await;
+            let entry = store.inner.entry(name(3)).await.unwrap();
+            let segment = entry.location.place().unwrap().segment;
+            fill_journal(&store).await;
+            store.inner.extents.finish_if_open(segment).await.unwrap();
+            match is_copied {
+                true => cleaner::empty(&store.inner, segment).await.unwrap(),
+                false => assert!(reuse(&store.inner, segment).await.unwrap()),
+            }
+            store.byte_place(name(3), 0).unwrap()
+        });
+        world.disk().rot(&path, at, 1);
+        session(&world, move |store, _| async move {
+            let read = store.scrub_blob(name(3)).await;
+            assert_eq!(read, Err(ReadError::Damaged(name(3))), "{is_copied}");
+        });
+    }
+}
+
+#[test]
+fn a_blob_gets_its_pages_before_an_idle_journal_would_write_a_mark() {
+    session(&World::new(9), |store, _| async move {
+        let file = half_dead_file(&store).await;
+        store.inner.env.sleep(Duration::from_secs(1)).await;
+        let start = store.inner.env.now();
+        put(&store, 4).await;
+        assert_eq!(store.payload_place(name(4)), Some((file, 0)));
+        let waited = store.inner.env.now().since(start);
+        assert!(waited < Duration::from_millis(100), "{waited:?}");
+    });
 }
 
 fn assert_only_fresh(paths: &[String]) {

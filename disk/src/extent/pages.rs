@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{DiskError, File, OpenMode};
 
@@ -26,6 +26,9 @@ use crate::descriptors;
 const PAGES_MAX: u64 = 16_384;
 /// Reads or writes of pages at once. An SSD needs that many for small requests.
 const PAGES_IN_FLIGHT: usize = 32;
+/// The cleaner reads pages together that are at most so far apart, within a part of the file of so many pages.
+const GAP_PAGES_MAX: u16 = 8;
+const TOGETHER_PAGES_MAX: u16 = 64;
 /// The headers of new entries get one part in so many of the page file's size in advance.
 const HEADERS_SHARE: u64 = 32;
 
@@ -135,6 +138,32 @@ impl Extents {
         (bytes.len() == length)
             .then_some(bytes)
             .ok_or(FetchError::Damaged)
+    }
+
+    /// The payloads of `entries` of the finished paged `segment`, one after the other. They are not verified.
+    pub(crate) async fn read_scattered(&self, segment: u64, entries: &[&Meta]) -> Option<Bytes> {
+        let _pin = self.pin(segment).ok()?;
+        let file = self.page_file(segment).await.ok()?;
+        let mut pages = Vec::from_iter(entries.iter().flat_map(|it| it.pages()).zip(0..));
+        pages.sort_unstable();
+        let offset = |page: u16| usize::from(page) * PAGE_BYTES;
+        let mut groups = Vec::new();
+        for group in pages.chunk_by(|(one, _), (next, _)| {
+            next - one <= GAP_PAGES_MAX && one / TOGETHER_PAGES_MAX == next / TOGETHER_PAGES_MAX
+        }) {
+            let (first, last) = (group[0].0, group[group.len() - 1].0);
+            let read = file.read_at(wide(offset(first)), offset(last - first + 1));
+            groups.push(read.map_ok(move |bytes| (group, bytes)));
+        }
+        let mut all = BytesMut::zeroed(pages.len() * PAGE_BYTES);
+        let mut groups = stream::iter(groups).buffered(PAGES_IN_FLIGHT);
+        while let Some((group, bytes)) = groups.try_next().await.ok()? {
+            for &(page, at) in group {
+                let page = bytes.get(offset(page - group[0].0)..)?.get(..PAGE_BYTES)?;
+                all[at * PAGE_BYTES..][..PAGE_BYTES].copy_from_slice(page);
+            }
+        }
+        Some(all.freeze())
     }
 
     /// Drops the pages of a paged entry from the page cache. Its segment is pinned.

@@ -145,6 +145,8 @@ pub(super) struct Core {
     reported: u64,
     /// A frame was issued after which no mark was.
     mark_wanted: bool,
+    /// Somebody waits for the next frame.
+    is_frame_awaited: bool,
     live: BTreeMap<Position, Live>,
     live_in_segment: BTreeMap<u64, u64>,
     live_data_bytes: u64,
@@ -189,6 +191,7 @@ impl Core {
             durable_end: Arc::new(AtomicU64::new(start.end)),
             reported: start.reported,
             mark_wanted: true,
+            is_frame_awaited: false,
             live: start.live,
             live_in_segment,
             live_data_bytes,
@@ -424,8 +427,8 @@ impl Core {
         });
     }
 
-    /// The next thing to do, if any. A closing mark waits until `is_mark_due`, unless space is
-    /// short: what was freed can be used only once a durable frame says so.
+    /// The next thing to do, if any. A closing mark waits until `is_mark_due`, unless somebody waits
+    /// for it or space is short: what was freed can be used only once a durable frame says so.
     pub(super) fn next_action(&mut self, is_mark_due: bool) -> Option<Action> {
         if self.stopped.is_some() {
             return None;
@@ -441,7 +444,7 @@ impl Core {
                 self.close_building(false);
             } else if self.in_flight.is_empty()
                 && self.wants_mark()
-                && (is_mark_due || self.waits_for_freed_space())
+                && (is_mark_due || self.is_frame_awaited || self.waits_for_freed_space())
                 && self.has_mark_room()
             {
                 self.close_building(true);
@@ -482,7 +485,7 @@ impl Core {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         self.mark_wanted = !frame.mark && !active(Mutant::ClosingMarkSkipped);
-        self.issued_head = self.head;
+        (self.issued_head, self.is_frame_awaited) = (self.head, false);
         let header = FrameHeader {
             store: self.store,
             session: self.session,
@@ -594,7 +597,7 @@ impl Core {
         if segment + MARK_SEGMENTS >= self.available_end {
             return None;
         }
-        self.mark_wanted = true;
+        (self.mark_wanted, self.is_frame_awaited) = (true, true);
         let last = self.in_flight.values().next_back();
         Some(Position(last.map_or(self.durable, |frame| frame.end)))
     }

@@ -420,17 +420,17 @@ impl Journal {
         self.shared.core().carry_all_notes()
     }
 
-    /// Waits until a durable frame carries what was noted; not in a journal that is full to its last segment, which
-    /// may be waiting for the caller.
+    /// Waits until a durable frame carries what was noted. False at once in a journal that is full to its last
+    /// segment, which may be waiting for the caller.
     ///
     /// # Errors
     /// The journal has stopped.
-    pub(crate) async fn noted(&self) -> Result<(), Stopped> {
+    pub(crate) async fn noted(&self) -> Result<bool, Stopped> {
         let Some(before) = self.shared.core().want_frame() else {
-            return Ok(());
+            return Ok(false);
         };
         self.shared.work.notify_one();
-        self.durable_to(Position(before.0 + 1)).await
+        self.durable_to(Position(before.0 + 1)).await.map(|()| true)
     }
 
     /// The record is superseded: its space may be freed. Releasing twice is harmless.

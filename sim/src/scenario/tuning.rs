@@ -36,6 +36,10 @@ pub(super) fn draw(random: &mut Random, plan: &Plan, wanted: &[Class]) -> Tuning
         false => LOG_BYTES[random.index(LOG_BYTES.len())],
     });
     tuning.parallel_commits |= wanted.contains(&Class::WriteLog);
+    if plan.aged.is_some() && !random.chance(1, ONE_IS_OFF_OF) {
+        // Its drains are small, and only direct writes reuse dead pages.
+        (tuning.direct_blob_bytes, tuning.parallel_commits) = (Some(8 << 10), true);
+    }
     within_journal_limits(tuning, plan)
 }
 
