@@ -32,17 +32,13 @@ fn header_of(meta: &Meta) -> Option<BlobHeader> {
 
 /// The stored bytes of each grain of a blob. It tells `each` the unit and the place of each, in order.
 fn walk_grains(meta: &Meta, mut each: impl FnMut(u16, GrainMask)) -> Option<Vec<u32>> {
-    let (_, mut units) = EncodedUnits::of(&meta.header)?;
+    let (_, units) = EncodedUnits::of(&meta.header)?;
     let mut sizes = Vec::with_capacity(narrow(meta.payload_bytes.div_ceil(GRAIN_BYTES).into()));
-    let mut bytes = 0;
-    for (unit, record) in (0..=u16::MAX).zip(units.by_ref()) {
-        bytes += u64::from(record.stored_bytes);
-        for grain in record.stored_grains() {
-            sizes.push(word(grain.bytes.len()));
-            each(unit, grain.mask);
-        }
-    }
-    (units.left() == 0 && bytes == u64::from(meta.payload_bytes)).then_some(sizes)
+    let bytes = units.walk_grains(|unit, grain, size| {
+        sizes.push(size);
+        each(unit, grain);
+    });
+    (bytes? == u64::from(meta.payload_bytes)).then_some(sizes)
 }
 
 /// The stored bytes of each grain of a blob.

@@ -8,7 +8,9 @@ use hedgerow_env::{
     BlobName, ContainerId, ContainerIndex, FamilyId, Sequence, VirtualDiskId, WriterId,
 };
 
-use crate::{BlobHeader, Codec, Digest, Envelope, GrainMask, UnitEncoding, UnitRecord};
+use crate::{
+    BlobHeader, Codec, Digest, Envelope, GRAIN_BYTES, GrainMask, UnitEncoding, UnitRecord,
+};
 
 /// The unit records of a header, in order. It ends early at one that does not decode.
 #[derive(Debug, Clone)]
@@ -63,6 +65,31 @@ impl<'a> EncodedUnits<'a> {
                 self.rest = rest;
             } else {
                 bytes += self.unit()?.stored_bytes as usize;
+            }
+        }
+        Some(bytes)
+    }
+
+    /// Tells `each` the unit, the place and the stored bytes of every grain that is stored, in order. Returns the
+    /// stored bytes of all units.
+    #[inline]
+    pub fn walk_grains(mut self, mut each: impl FnMut(u16, GrainMask, u32)) -> Option<u64> {
+        let mut bytes = 0;
+        for unit in 0..self.left {
+            let unit = u16::try_from(unit).ok()?;
+            // Each overwritten block costs a walk over a drain's units, which are plain grains or trimmed.
+            if let [251, 0, 16, 251, 0, 16, 0, 254, rest @ ..] = self.rest {
+                self.rest = rest.get(size_of::<Digest>()..)?;
+                bytes += u64::from(GRAIN_BYTES);
+                each(unit, GrainMask::ALL, GRAIN_BYTES);
+            } else if let [0, 0, 3, 0, rest @ ..] = self.rest {
+                self.rest = rest;
+            } else {
+                let record = self.unit()?;
+                bytes += u64::from(record.stored_bytes);
+                for grain in record.stored_grains() {
+                    each(unit, grain.mask, grain.bytes.len().try_into().ok()?);
+                }
             }
         }
         Some(bytes)
@@ -144,5 +171,56 @@ impl Iterator for EncodedUnits<'_> {
         let unit = self.unit()?;
         self.left = left;
         Some(unit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hedgerow_env::LayerId;
+
+    use super::*;
+    use crate::{Version, encode};
+
+    #[test]
+    fn a_walk_finds_the_grains_of_the_decoded_header() {
+        let unit = |bytes, encoding, digest| UnitRecord {
+            logical_bytes: bytes,
+            stored_bytes: bytes,
+            encoding,
+            digest: Digest(digest),
+        };
+        let absent = GrainMask::NONE;
+        let (writer, sequence) = (WriterId(3), Sequence(300));
+        let container = ContainerId {
+            family: FamilyId(1),
+            disk: VirtualDiskId(2),
+            index: ContainerIndex(0),
+        };
+        let header = BlobHeader {
+            name: BlobName {
+                container,
+                writer,
+                sequence,
+            },
+            layer: LayerId(1),
+            first_block: 0,
+            version: Version { writer, sequence },
+            units: vec![
+                unit(4096, UnitEncoding::Plain, u128::MAX),
+                UnitRecord::TRIMMED,
+                unit(4096, UnitEncoding::Plain, 7),
+                unit(512, UnitEncoding::Plain, u128::MAX),
+                unit(12_288, UnitEncoding::Grains { absent }, u128::MAX),
+            ],
+            key: 0,
+            moved: Vec::new(),
+        };
+        let (encoded, mut found) = (encode(&header), Vec::new());
+        let (_, units) = EncodedUnits::of(&encoded).unwrap();
+        let bytes = units.walk_grains(|unit, mask, size| found.push((unit, mask, size as usize)));
+        let decoded = header.stored_grains();
+        let decoded = decoded.map(|(unit, grain)| (unit, grain.mask, grain.bytes.len()));
+        assert_eq!(found, Vec::from_iter(decoded));
+        assert_eq!((found.len(), bytes), (6, Some(header.payload_bytes())));
     }
 }
