@@ -169,11 +169,18 @@ fn copies_that_compaction_made_are_missed_when_they_are_lost() {
             let last = disk.paths("pool/extents/").pop().unwrap();
             let before = disk.content(&last);
             if is_cut_short {
-                // The copies are made, and the journal's mark is not due yet.
+                // The copies are made, and the journal's mark never reaches the drive.
+                let journal = disk.paths("pool/journal/").into_iter();
+                let journal = Vec::from_iter(journal.map(|path| (disk.content(&path), path)));
+                disk.hold_syncs(Some("pool/journal/"));
                 let flushing = env.timeout(Duration::from_millis(90), store.flush());
                 assert!(flushing.await.is_err());
                 drop(store);
                 disk.restart();
+                disk.hold_syncs(None);
+                for (content, path) in journal {
+                    disk.overwrite(&path, 0, &content);
+                }
                 assert_ne!(disk.content(&last), before);
                 (store, _) = open(&env).await;
             }
