@@ -30,7 +30,7 @@ const DISK_BYTES: u64 = 128 << 20;
 const HOT: Range<u64> = 0..DISK_BYTES / 2;
 const COLD: Range<u64> = DISK_BYTES / 2..DISK_BYTES;
 /// Beside its journal and reserve, such a pool is about 80 % full with the disk and its metadata.
-const CAPACITY_BYTES: u64 = 1358 << 20;
+const CAPACITY_BYTES: u64 = 1378 << 20;
 /// From 89 % on the write log is closed.
 const USED_PERCENT: Range<u64> = 74..87;
 /// More than the pools' spare space, so the cleaner must run.
