@@ -243,7 +243,7 @@ pub(crate) async fn await_note(inner: &Inner) -> Result<(), DiskError> {
         reason: stopped.to_string(),
     })?;
     if !is_noted {
-        // A footer tells the same, and needs no room in the journal.
+        // A footer also proves that the copies were synced, and needs no room in the journal.
         let open = Stream::ALL.map(|it| inner.extents.open_number(it));
         for open in open.into_iter().flatten() {
             inner.extents.finish_if_open(open).await?;
