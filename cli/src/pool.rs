@@ -213,17 +213,20 @@ impl Named {
         });
         let adding = client.change_pool(&self.node, &self.directory, PoolChange::Add(settings));
         session.wait("asking the node", adding).await?;
-        if let Some(former) = former.filter(|_| is_listed && !is_failed) {
-            let (directory, capacity) =
-                (&self.directory, render::size(Some(former.capacity_bytes)));
-            crate::confirm::warn(&[format!("{directory} was a pool already, of {capacity}")]);
-        }
         let asking = session.client.pool(&self.node, &self.directory);
         let pool = session.wait("asking the node", asking).await?;
         if former.is_none() {
             crate::confirm::warn(takeover_warning(&pool, &pools).as_slice());
         }
-        let text = format!("serves, as {}", pool.residence.name());
+        let mut text = format!("serves, as {}", pool.residence.name());
+        if let Some(former) = former.filter(|_| is_listed && !is_failed) {
+            let [before, now] = [former, &pool].map(|it| render::size(Some(it.capacity_bytes)));
+            let directory = &self.directory;
+            crate::confirm::warn(&[format!("{directory} was a pool already, of {before}")]);
+            if now != before {
+                text = format!("{text}, now with {now}");
+            }
+        }
         self.print(session, Some(&pool), &text);
         Ok(())
     }

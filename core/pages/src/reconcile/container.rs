@@ -168,15 +168,16 @@ impl Container {
         })
     }
 
-    /// Whether each of its successors holds all that `member` holds.
-    pub(super) fn is_covered(&self, member: &Member) -> bool {
+    /// Whether each of `heirs` holds all that `member` holds.
+    pub(super) fn is_covered<'a>(
+        &self,
+        member: &Member,
+        heirs: &(impl Iterator<Item = &'a Member> + Clone),
+    ) -> bool {
         let is_covered = |holders: Vec<&Member>| {
-            !holders.contains(&member)
-                || self
-                    .successors(member)
-                    .all(|other| holders.contains(&other))
+            !holders.contains(&member) || heirs.clone().all(|heir| holders.contains(&heir))
         };
-        self.successors(member).all(|other| other.missing == 0)
+        heirs.clone().all(|heir| heir.missing == 0)
             || self.census.is_some() && self.holder_sets().all(|(holders, _)| is_covered(holders))
     }
 

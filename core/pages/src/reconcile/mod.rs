@@ -8,8 +8,8 @@
 //! flight. `tiering` moves containers between flash and HDD by their `heat`.
 //!
 //! Invariants: everything here is a pure function of its arguments; a step is one PLACE,
-//! conditional on the epoch that was read; a copy is deleted only when every staying member is up
-//! and has it, or to make room in a full placement.
+//! conditional on the epoch that was read; a copy is deleted only when another pool of its node, or
+//! else every staying member, is up and has it, or to make room in a full placement.
 //! Does not: read rows (`shard/survey.rs`) or propose (`drivers/reconcile.rs`).
 
 mod coding;

@@ -122,11 +122,23 @@ pub(super) fn needs_census(stores: &Stores, container: &Container) -> bool {
                 .any(|it| is_filled(stores, container, it))
 }
 
-/// Whether each successor of `resting` is up and has what is older than its joining.
+/// Whether each heir of `resting` is up and has what is older than its joining.
 fn is_filled(stores: &Stores, container: &Container, resting: &Member) -> bool {
-    container
-        .successors(resting)
+    heirs(stores, container, resting)
         .all(|member| stores.is_up(member.store) && !member.is_filling())
+}
+
+/// The successors that must hold the blobs of `resting` before it leaves. One on the same node is
+/// enough: that node keeps its copy, so a pool can be drained while other nodes are full or down.
+fn heirs<'a>(
+    stores: &Stores,
+    container: &'a Container,
+    resting: &Member,
+) -> impl Iterator<Item = &'a Member> + Clone + use<'a> {
+    let node = |member: &Member| stores.get(member.store).map(|store| store.node);
+    let (home, successors) = (node(resting), container.successors(resting));
+    let local = (successors.clone()).find(|member| home.is_some() && node(member) == home);
+    successors.filter(move |member| local.is_none_or(|local| local == *member))
 }
 
 /// Why a member cannot stay; the most urgent first.
@@ -365,7 +377,7 @@ impl<'a> Draft<'a> {
             .filter(|_| self.resting().iter().any(stands_in))
     }
 
-    /// Removes the resting members whose blobs all their successors hold.
+    /// Removes the resting members whose blobs all their heirs hold.
     fn retire(&mut self) {
         let (container, stores) = (self.container, &self.cluster.stores);
         let is_hasty = active(Mutant::RetireBeforeFilled);
@@ -374,7 +386,8 @@ impl<'a> Draft<'a> {
             && self.awaited_maintenance().is_none()
         {
             let leaves = |it: &Member| {
-                is_hasty || is_filled(stores, container, it) && container.is_covered(it)
+                let is_covered = || container.is_covered(it, &heirs(stores, container, it));
+                is_hasty || is_filled(stores, container, it) && is_covered()
             };
             self.members
                 .retain(|member| member.is_writable() || !leaves(member));

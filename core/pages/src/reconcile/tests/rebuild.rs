@@ -178,6 +178,23 @@ fn a_drained_member_stays_until_all_others_are_up_and_hold_everything() {
 }
 
 #[test]
+fn a_drain_within_a_node_waits_for_that_node_alone() {
+    let mut world = three_and(0);
+    world.write(0, &[1, 2]);
+    world.add_store(1, StoreId(11), Residence::Hdd);
+    world.record(1).stores[0].capacity_bytes = 0;
+    world.down(3);
+    world.reconcile();
+    world.catch_up(StoreId(11), 3);
+    world.reconcile();
+    assert_eq!(world.members(0), "(1) 1+ 2 3", "the new pool lacks a blob");
+    world.settle();
+    assert_eq!(world.members(0), "1 2 3");
+    assert!(world.placement(0).has(StoreId(11)));
+    assert_eq!(world.live_copies(), [2; 4]);
+}
+
+#[test]
 fn a_drain_waits_for_an_old_gap_and_not_for_the_lag_of_new_writes() {
     let mut world = three_and(1);
     world.write(0, &[1, 2]);
