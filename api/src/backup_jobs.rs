@@ -73,6 +73,7 @@ impl Job {
                 vec![
                     ("keep_last", number(rule.keep_last.map(u64::from))),
                     ("keep_within_seconds", number(rule.keep_within_seconds)),
+                    ("keep_tiers", tiers_text(rule.keep_tiers)),
                     ("disk", rule.disk.clone()),
                     ("cluster", rule.cluster.clone()),
                     (
@@ -129,6 +130,10 @@ impl Job {
         };
         Ok([vec![summary], warnings].concat().join("; "))
     }
+}
+
+fn tiers_text(tiers: hedgerow_admin::RetentionTiers) -> Option<String> {
+    (!tiers.is_empty()).then(|| Vec::from_iter(tiers.phrases()).join(", "))
 }
 
 pub(crate) struct BackupJobs {

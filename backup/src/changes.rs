@@ -82,27 +82,30 @@ impl Changes<'_> {
         Ok(client.with_retries(ask).await?)
     }
 
-    /// The bytes of one chunk of the snapshot, and how many of them are zeros for corrupt units.
-    pub(crate) async fn read(&self, range: &Range<u64>) -> Result<(Bytes, u64)> {
+    /// The bytes of one chunk of the snapshot, and the ranges that are zeros for corrupt units.
+    pub(crate) async fn read(&self, range: &Range<u64>) -> Result<(Bytes, Vec<Range<u64>>)> {
         let parts = DamagedBytes::around(self.lost, range.clone());
         if parts.first() == Some(range) {
             return self.read_part(range.clone()).await;
         }
         let within = |offset: u64| usize::try_from(offset - range.start).expect("one chunk");
-        let (mut data, mut corrupt_bytes) = (vec![0; within(range.end)], 0);
+        let (mut data, mut zeroed) = (vec![0; within(range.end)], Vec::new());
         for part in parts {
             let (read, corrupt) = self.read_part(part.clone()).await?;
             data[within(part.start)..within(part.end)].copy_from_slice(&read);
-            corrupt_bytes += corrupt;
+            zeroed.extend(corrupt);
         }
-        Ok((data.into(), corrupt_bytes))
+        Ok((data.into(), zeroed))
     }
 
-    async fn read_part(&self, range: Range<u64>) -> Result<(Bytes, u64)> {
+    async fn read_part(&self, range: Range<u64>) -> Result<(Bytes, Vec<Range<u64>>)> {
         let (client, snapshot, has_rows) = (self.client, self.snapshot, self.has_rows);
         Ok(match self.skips_corrupt {
             true => client.salvage_range(snapshot, range, has_rows).await?,
-            false => (client.read_range(snapshot, range, has_rows).await?, 0),
+            false => (
+                client.read_range(snapshot, range, has_rows).await?,
+                Vec::new(),
+            ),
         })
     }
 

@@ -18,9 +18,9 @@ use crate::copy::{Run, Transferred};
 use crate::keys::{self, MaybeCipher};
 use crate::lock::{Lock, Mode};
 use crate::manifest::{
-    EXTENDED_VERSION, FORMAT_VERSION, HOST_LOGINS_VERSION, MANIFEST_BYTES_MAX, MANUAL, Manifest,
-    OPTIONS_VERSION, SHARE_VERSION, SourceBucket, SourceDisk, SourceShare, SourceSnapshot,
-    Unfinished, backup_id, image_bytes,
+    EXTENDED_VERSION, FORMAT_VERSION, HOST_LOGINS_VERSION, LOST_RANGES_MAX, MANIFEST_BYTES_MAX,
+    MANUAL, Manifest, OPTIONS_VERSION, SHARE_VERSION, SourceBucket, SourceDisk, SourceShare,
+    SourceSnapshot, Unfinished, backup_id, image_bytes,
 };
 use crate::repository::{MARKS_MAX, Marks};
 use crate::settings::settings_of;
@@ -469,6 +469,8 @@ impl Job<'_> {
             version: self.version(snapshot),
             lost_bytes: self.lost_bytes(),
             corrupt_bytes: None,
+            lost_ranges: Vec::new(),
+            corrupt_ranges: Vec::new(),
             made_by: Some(self.made_by.to_owned()),
             bucket: self.bucket.clone(),
             share: snapshot.is_share.then_some(SourceShare { size_bytes }),
@@ -532,6 +534,8 @@ impl Job<'_> {
         marks: &Marks,
     ) -> Result<(Manifest, Transferred)> {
         (checkpoint.version, checkpoint.lost_bytes) = (self.version(snapshot), self.lost_bytes());
+        let lost = self.lost.iter().take(LOST_RANGES_MAX);
+        checkpoint.lost_ranges = lost.map(|range| (range.offset, range.length)).collect();
         let corrupt_bytes = checkpoint.corrupt_bytes.take();
         checkpoint.add_corrupt_bytes(corrupt_bytes.unwrap_or(0));
         let state = checkpoint.unfinished.as_ref();

@@ -6,8 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use hedgerow_admin::ScheduledBackup;
-use hedgerow_env::{BoxFuture, ByteCount};
+use hedgerow_admin::{KeptBackup, RetentionTiers, ScheduledBackup};
+use hedgerow_env::mutants::{Mutant, active};
+use hedgerow_env::{BoxFuture, ByteCount, WallTime, duration};
+use hedgerow_protocol::KeepTiers;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -18,7 +20,7 @@ use crate::manifest::{MANUAL, UNMARKED, id_parts};
 use crate::verify::Checker;
 use crate::{BackupError, Progress, Repository, Result};
 
-/// Which backups of each disk to keep. One that either limit covers is kept, and so is always the
+/// Which backups of each disk to keep. One that any limit covers is kept, and so is always the
 /// newest good one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -28,6 +30,9 @@ pub struct ExpiryRule {
     pub keep_last: Option<u32>,
     /// Keep those whose snapshots are younger than this.
     pub keep_within_seconds: Option<u64>,
+    /// Keep the good ones that these tiers select.
+    #[serde(default)]
+    pub keep_tiers: RetentionTiers,
     /// Expire only the backups of the disks of this name.
     #[schema(pattern = "^[a-z0-9.-]{1,128}$")]
     pub disk: Option<String>,
@@ -37,7 +42,7 @@ pub struct ExpiryRule {
     #[serde(default)]
     pub disk_ids: Vec<u64>,
     /// Delete only the backups with this maker's mark: `manual`, that of a schedule, or `none` for
-    /// those without one. The others still count towards `keep_last`.
+    /// those without one. The others still count towards `keep_last` and the tiers.
     #[schema(pattern = "^(manual|none|schedule:.+|class:.+)$")]
     pub made_by: Option<String>,
     /// Only report which backups would be deleted.
@@ -95,12 +100,25 @@ impl Item {
     }
 }
 
+impl crate::MetadataBackup {
+    pub(crate) fn candidate(&self) -> Candidate<'_> {
+        Candidate {
+            taken_ms: self.taken.0,
+            is_good: self.problem.is_none(),
+            is_whole: self.problem.is_none(),
+            made_by: self.made_by.as_deref(),
+        }
+    }
+}
+
 /// What a deletion or an expiry did.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Removal {
     /// The ids of the backups that were deleted.
     pub deleted: Vec<String>,
+    /// After a dry run, the backups that stay.
+    pub kept: Vec<KeptBackup>,
     /// Bytes of chunks that were deleted, as they were stored.
     pub freed_bytes: u64,
     /// Whether nothing was really deleted.
@@ -128,6 +146,7 @@ impl ExpiryRule {
         Self {
             keep_last: job.schedule.keep_last,
             keep_within_seconds: job.schedule.keep_within_seconds,
+            keep_tiers: job.schedule.keep_tiers,
             disk: job.disk_id.map(|_| job.name.clone()),
             cluster: Some(cluster.to_owned()),
             disk_ids: Vec::from_iter(job.disk_id),
@@ -159,7 +178,7 @@ impl ExpiryRule {
             (Some(0), _) => Err(BackupError::invalid(
                 "keep at least 1 backup; `hedgerow backup delete` removes a disk's last one",
             )),
-            (None, None) => Err(BackupError::invalid(
+            (None, None) if self.keep_tiers.is_empty() => Err(BackupError::invalid(
                 "say how many backups to keep, or for how long",
             )),
             _ => Ok(()),
@@ -178,50 +197,72 @@ impl ExpiryRule {
         })
     }
 
-    /// Which of a disk's backups to keep; they are given by falling snapshot id. Also the one that is
-    /// kept only because it is the newest whole one.
+    /// Why each of a disk's backups stays; one without a reason goes. They are given by falling
+    /// snapshot id. Also returns the one that stays only because it is the newest whole one.
     pub(crate) fn select(
         &self,
         backups: &[Candidate<'_>],
         now_ms: u64,
-    ) -> (Vec<bool>, Option<usize>) {
-        let facts = Vec::from_iter(backups.iter().map(|it| (it.taken_ms, it.is_good)));
-        let mut keeps = self.keeps_by_id_or_time(&facts, now_ms);
-        for (is_kept, backup) in keeps.iter_mut().zip(backups) {
-            *is_kept |= !self.may_delete(backup.made_by);
+    ) -> (Vec<Vec<String>>, Option<usize>) {
+        // Clocks can be wrong, and a cluster that was put back from copies of its pools hands out
+        // ids again. So either order keeps.
+        let by_id = Vec::from_iter(0..backups.len());
+        let mut by_time = by_id.clone();
+        by_time.sort_by_key(|index| std::cmp::Reverse(backups[*index].taken_ms));
+        let mut reasons = self.reasons(backups, &[&by_id, &by_time], now_ms);
+        let spared = backups.iter().position(|it| it.is_whole);
+        let spared = spared.filter(|newest| reasons[*newest].is_empty());
+        if let Some(newest) = spared {
+            reasons[newest].push("the newest without zeros for lost data".into());
         }
-        let spared = (backups.iter().position(|it| it.is_whole))
-            .filter(|newest| !std::mem::replace(&mut keeps[*newest], true));
-        (keeps, spared)
+        (reasons, spared)
     }
 
-    /// Which of a disk's backups to keep. They are given newest first, as (time, is good).
-    pub(crate) fn keeps(
+    /// Why each of `backups` stays. Each of `orders` has their indices, from the newest on.
+    pub(crate) fn reasons(
         &self,
-        backups: impl Iterator<Item = (u64, bool)>,
+        backups: &[Candidate<'_>],
+        orders: &[&[usize]],
         now_ms: u64,
-    ) -> Vec<bool> {
-        let (wanted, mut good) = (self.keep_last.unwrap_or(1), 0);
-        let within_ms = (self.keep_within_seconds).map_or(0, |limit| limit.saturating_mul(1000));
-        let keep = |(taken_ms, is_good): (u64, bool)| {
-            let is_kept = good < wanted || now_ms.saturating_sub(taken_ms) < within_ms;
-            good += u32::from(is_good);
-            is_kept
-        };
-        backups.map(keep).collect()
-    }
-
-    /// Those that either order keeps; they are given by falling snapshot id. Clocks can be wrong, and
-    /// a cluster that was put back from copies of its pools hands out ids again.
-    fn keeps_by_id_or_time(&self, backups: &[(u64, bool)], now_ms: u64) -> Vec<bool> {
-        let mut keeps = self.keeps(backups.iter().copied(), now_ms);
-        let mut by_time: Vec<usize> = (0..backups.len()).collect();
-        by_time.sort_by_key(|index| std::cmp::Reverse(backups[*index].0));
-        let newest = self.keeps(by_time.iter().map(|index| backups[*index]), now_ms);
-        for (index, is_kept) in by_time.into_iter().zip(newest) {
-            keeps[index] |= is_kept;
+    ) -> Vec<Vec<String>> {
+        let mut is_last = vec![false; backups.len()];
+        for order in orders {
+            let mut wanted = self.keep_last.unwrap_or(1);
+            for &index in *order {
+                is_last[index] |= wanted > 0;
+                wanted = wanted.saturating_sub(backups[index].is_good.into());
+            }
         }
-        keeps
+        // One with zeros for lost data counts for a tier, but takes no whole one's place.
+        let mut tiers = [false, true].map(|needs_whole| {
+            let counts = move |it: &Candidate<'_>| it.is_good && (it.is_whole || !needs_whole);
+            let times = backups.iter().filter(|it| counts(it));
+            let times = Vec::from_iter(times.map(|it| WallTime(it.taken_ms)));
+            (
+                counts,
+                KeepTiers::from(self.keep_tiers).select(&times).into_iter(),
+            )
+        });
+        let within_ms = (self.keep_within_seconds).map_or(0, |limit| limit.saturating_mul(1000));
+        let reasons = |(backup, is_last): (&Candidate<'_>, bool)| {
+            let mut reasons = Vec::from_iter(is_last.then(|| "last".to_owned()));
+            if now_ms.saturating_sub(backup.taken_ms) < within_ms {
+                reasons.push(format!("within {}", duration::text(within_ms)));
+            }
+            for (counts, verdicts) in &mut tiers {
+                if counts(backup) && !active(Mutant::BackupTiersIgnored) {
+                    let kept_by = verdicts.next().expect("one for each that counts").reasons();
+                    let new =
+                        Vec::from_iter(kept_by.into_iter().filter(|it| !reasons.contains(it)));
+                    reasons.extend(new);
+                }
+            }
+            if !self.may_delete(backup.made_by) {
+                reasons.push(format!("made by {}", backup.made_by.unwrap_or(UNMARKED)));
+            }
+            reasons
+        };
+        backups.iter().zip(is_last).map(reasons).collect()
     }
 }
 
@@ -351,14 +392,15 @@ impl Repository {
         // Each further round follows one more backup that was found damaged.
         'plan: loop {
             let candidates = Vec::from_iter(items.iter().map(Item::candidate));
-            let (keeps, spared) = rule.select(&candidates, self.env.cluster_time().earliest.0);
-            let (kept, removed): (Vec<usize>, Vec<usize>) =
-                (0..items.len()).partition(|index| keeps[*index]);
-            // The oldest shares most with those that go. One with zeros replaces no whole one.
-            let survivor = (kept.into_iter())
-                .filter(|index| candidates[*index].is_good)
-                .max_by_key(|index| (candidates[*index].is_whole, *index));
+            let (reasons, spared) = rule.select(&candidates, self.env.cluster_time().earliest.0);
+            let (removed, kept): (Vec<usize>, Vec<usize>) =
+                (0..items.len()).partition(|index| reasons[*index].is_empty());
             for &index in &removed {
+                // The next later one takes its place, and shares most with it. One with zeros
+                // replaces no whole one.
+                let survivor = (kept.iter().copied())
+                    .filter(|other| candidates[*other].is_good)
+                    .max_by_key(|other| (candidates[*other].is_whole, *other < index, *other));
                 let (Some(survivor), Some(old)) = (survivor, items[index].good()) else {
                     continue;
                 };
@@ -373,6 +415,10 @@ impl Repository {
                 let id = &items[index].id;
                 format!("{id} is kept, because every later backup has zeros for lost data")
             }));
+            for index in kept.into_iter().rev().filter(|_| rule.dry_run) {
+                let (id, reasons) = (items[index].id.clone(), reasons[index].clone());
+                removal.kept.push(KeptBackup { id, reasons });
+            }
             let oldest_first = removed.into_iter().rev();
             (removal.deleted).extend(oldest_first.map(|index| items[index].id.clone()));
             return Ok(());
@@ -401,10 +447,71 @@ mod tests {
             keep_within_seconds,
             ..ExpiryRule::default()
         };
-        let times = (0..100).rev().map(|second| second * 1000);
-        let keeps = rule.keeps(times.zip(states.chars().map(|c| c == 'g')), 100_000);
-        let shown = |(state, is_kept)| if is_kept { state } else { '-' };
-        states.chars().zip(keeps).map(shown).collect()
+        let candidate = |(second, state): (u64, char)| Candidate {
+            taken_ms: second * 1000,
+            is_good: state == 'g',
+            is_whole: state == 'g',
+            made_by: None,
+        };
+        let backups = Vec::from_iter((0..100).rev().zip(states.chars()).map(candidate));
+        let shown = |(state, why): (char, Vec<String>)| if why.is_empty() { '-' } else { state };
+        states
+            .chars()
+            .zip(rule.select(&backups, 100_000).0)
+            .map(shown)
+            .collect()
+    }
+
+    #[test]
+    fn tiers_count_only_good_backups_and_each_that_stays_has_its_reasons() {
+        const DAY_MS: u64 = 86_400_000;
+        let rule = ExpiryRule {
+            keep_within_seconds: Some(3600),
+            keep_tiers: KeepTiers([0, 2, 0, 0, 0]).into(),
+            made_by: Some(UNMARKED.into()),
+            ..ExpiryRule::default()
+        };
+        let backups = [
+            (9, true, None),
+            (8, false, None),
+            (7, true, None),
+            (6, true, None),
+        ];
+        let backups = backups.into_iter().chain([(5, true, Some(MANUAL))]);
+        let backups = Vec::from_iter(backups.map(|(day, is_good, made_by)| Candidate {
+            taken_ms: day * DAY_MS,
+            is_good,
+            is_whole: is_good,
+            made_by,
+        }));
+        let reasons = rule.select(&backups, 9 * DAY_MS).0.into_iter();
+        let expected = ["last, within 1h, daily", "", "daily", "", "made by manual"];
+        assert_eq!(Vec::from_iter(reasons.map(|it| it.join(", "))), expected);
+    }
+
+    #[test]
+    fn a_backup_with_zeros_takes_no_tier_from_a_whole_one() {
+        let rule = ExpiryRule {
+            keep_tiers: KeepTiers([0, 3, 0, 0, 0]).into(),
+            ..ExpiryRule::default()
+        };
+        let backups = [
+            (72, true),
+            (50, false),
+            (49, true),
+            (48, true),
+            (24, true),
+            (0, true),
+        ];
+        let backups = backups.map(|(hour, is_whole)| Candidate {
+            taken_ms: hour * 3_600_000,
+            is_good: true,
+            is_whole,
+            made_by: None,
+        });
+        let reasons = rule.select(&backups, 0).0;
+        let stay = Vec::from_iter(reasons.iter().map(|it| !it.is_empty()));
+        assert_eq!(stay, [true, true, true, false, true, false]);
     }
 
     #[test]

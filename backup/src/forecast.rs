@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use hedgerow_admin::ScheduledBackup;
+use hedgerow_admin::{ScheduledBackup, parse_time};
 use hedgerow_env::BoxFuture;
 
 use crate::expire::Candidate;
@@ -19,6 +19,8 @@ use crate::{ExpiryRule, Progress, Repository, Result};
 pub struct Forecast {
     /// The backups that expire after the next one, unless the expiry is paused. Oldest first.
     pub expiring: Vec<String>,
+    /// The schedule's other backups, each with the reasons why it stays.
+    pub kept: Vec<(String, Vec<String>)>,
     /// How many backups the schedule has not made.
     pub foreign_count: u64,
     /// For each mark, how many backups are beyond the schedule's limits, but never expire. Those that
@@ -27,25 +29,24 @@ pub struct Forecast {
 }
 
 impl Forecast {
-    /// `backups` are those of one disk with their ids, newest first.
-    fn of(rule: &ExpiryRule, backups: &[(&str, Candidate<'_>)], now_ms: u64) -> Self {
+    /// `backups` are those of one disk with their ids, newest first. The next is due at `due_ms`.
+    fn of(rule: &ExpiryRule, backups: &[(&str, Candidate<'_>)], now_ms: u64, due_ms: u64) -> Self {
         let (own, foreign): (Vec<&(&str, Candidate<'_>)>, Vec<_>) =
             (backups.iter()).partition(|(_, it)| rule.may_delete(it.made_by));
         let next = Candidate {
             // The clock here may be behind the one that dates the backups.
-            taken_ms: (own.iter().map(|it| it.1.taken_ms)).fold(now_ms, u64::max),
+            taken_ms: (own.iter().map(|it| it.1.taken_ms)).fold(due_ms, u64::max),
             is_good: true,
             is_whole: true,
             made_by: rule.made_by.as_deref(),
         };
         let with_next = Vec::from_iter(std::iter::once(next).chain(own.iter().map(|it| it.1)));
-        let (keeps, _) = rule.select(&with_next, now_ms);
-        let gone = own
-            .iter()
-            .zip(&keeps[1..])
-            .filter(|(_, is_kept)| !**is_kept);
+        let verdicts = rule.select(&with_next, due_ms).0.into_iter().skip(1);
+        let verdicts = own.iter().map(|it| it.0.to_owned()).zip(verdicts).rev();
+        let (gone, kept): (Vec<_>, _) = verdicts.partition(|(_, reasons)| reasons.is_empty());
         let mut forecast = Self {
-            expiring: gone.rev().map(|(it, _)| it.0.to_owned()).collect(),
+            expiring: gone.into_iter().map(|(id, _)| id).collect(),
+            kept,
             foreign_count: foreign.len() as u64,
             leftovers: BTreeMap::new(),
         };
@@ -56,8 +57,8 @@ impl Forecast {
                 made_by: Some(mark.to_owned()),
                 ..rule.clone()
             };
-            let (keeps, _) = by_hand.select(&all, now_ms);
-            let count = keeps.into_iter().filter(|is_kept| !is_kept).count() as u64;
+            let (reasons, _) = by_hand.select(&all, now_ms);
+            let count = reasons.into_iter().filter(Vec::is_empty).count() as u64;
             (forecast.leftovers).extend((count > 0).then(|| (mark.to_owned(), count)));
         }
         forecast
@@ -100,18 +101,17 @@ impl Repository {
                 }
             }
             for backup in &metadata {
-                let candidate = Candidate {
-                    taken_ms: backup.taken.0,
-                    is_good: true,
-                    is_whole: true,
-                    made_by: backup.made_by.as_deref(),
-                };
-                (by_disk.entry(None).or_default()).push((backup.id.as_str(), candidate));
+                (by_disk.entry(None).or_default()).push((backup.id.as_str(), backup.candidate()));
             }
             let now_ms = self.env.cluster_time().earliest.0;
             let forecast = |job: &ScheduledBackup| {
                 let backups = by_disk.get(&job.disk_id).map_or(&[][..], Vec::as_slice);
-                Forecast::of(&ExpiryRule::of_job(job, cluster), backups, now_ms)
+                let due = job
+                    .next_at
+                    .as_deref()
+                    .and_then(|it| parse_time("", it).ok());
+                let due_ms = due.map_or(now_ms, |due| due.0.max(now_ms));
+                Forecast::of(&ExpiryRule::of_job(job, cluster), backups, now_ms, due_ms)
             };
             Ok(jobs.iter().map(forecast).collect())
         })

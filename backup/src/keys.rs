@@ -106,7 +106,12 @@ pub(crate) async fn of_backup(client: &AdminClient, manifest: &Manifest) -> Resu
         let checked = client.check_backup_key(id, wrapped.clone()).await;
         checked.map_err(|error| needs_key(id, &wrapped.master, &error))?;
     }
-    let Some(proven) = key_with_proof(manifest) else {
+    of_chunks(client, manifest).await
+}
+
+/// The cipher of `manifest`, which is authentic.
+pub(crate) async fn of_chunks(client: &AdminClient, manifest: &Manifest) -> Result<MaybeCipher> {
+    let (id, Some(proven)) = (&manifest.id, key_with_proof(manifest)) else {
         return Ok(None);
     };
     let master = proven.0.master.clone();

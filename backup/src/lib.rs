@@ -3,6 +3,8 @@
 //! A [`Repository`] stores chunks under their SHA-256, and for each backup a manifest that leads to
 //! all of its chunks. An incremental backup reads and sends less, but is like any other afterwards.
 //!
+//! An [`ImportSource`] shares the client of S3, and copies another service's bucket into the cluster.
+//!
 //! Invariants: a manifest is written only after all that it refers to is durable; whatever is read
 //! is checked against its hash before it is used; chunks are deleted only under the exclusive lock;
 //! a backup of an encrypted disk is encrypted, under a key that it carries wrapped.
@@ -10,6 +12,7 @@
 
 mod access;
 mod bucket;
+mod cache;
 mod catalog;
 mod changes;
 mod cipher;
@@ -18,7 +21,10 @@ mod copy;
 mod create;
 mod error;
 mod expire;
+mod extract;
 mod forecast;
+mod image;
+mod import;
 mod keys;
 mod lock;
 mod manifest;
@@ -43,7 +49,10 @@ pub use catalog::{Backup, BackupState};
 pub use create::{BackupOptions, CreatedBackup, NewBackup};
 pub use error::BackupError;
 pub use expire::{ExpiryRule, Removal};
+pub use extract::{Extraction, LeftEntry, ListedEntry};
 pub use forecast::Forecast;
+pub use image::{Image, ImageRequest};
+pub use import::{ImportOptions, ImportReport, ImportSource, LeftVersion, Locks, Survey};
 pub use metadata::MetadataBackup;
 pub use object::is_zero;
 pub use progress::{Progress, ProgressView};

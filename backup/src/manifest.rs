@@ -37,6 +37,8 @@ pub(crate) const LEAF_BYTES: u64 = CHUNK_BYTES << 10;
 pub(crate) const INDEX_BYTES: u64 = LEAF_BYTES << 10;
 /// A manifest takes about 130 bytes for each TiB that has data, so this allows over 100 PiB.
 pub(crate) const MANIFEST_BYTES_MAX: usize = 16 << 20;
+/// Of each kind, so that they take at most 4 MiB of a manifest.
+pub(crate) const LOST_RANGES_MAX: usize = 50_000;
 /// The largest disk.
 const DISK_BYTES_MAX: u64 = 1 << 60;
 /// Digits of an id that tell apart the snapshots of one name and second.
@@ -246,6 +248,12 @@ pub(crate) struct Manifest {
     /// The part of `lost_bytes` that was corrupt, and not marked as lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) corrupt_bytes: Option<u64>,
+    /// Where the bytes are that were marked as lost: offsets and lengths. 1.0.0 did not record that.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lost_ranges: Vec<(u64, u64)>,
+    /// The same for `corrupt_bytes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) corrupt_ranges: Vec<(u64, u64)>,
     /// Its maker's mark: [`MANUAL`], or that of a schedule. Absent from the backups of 1.0.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) made_by: Option<String>,
@@ -259,6 +267,33 @@ impl Manifest {
             *self.lost_bytes.get_or_insert(0) += bytes;
             self.version = self.version.max(OPTIONS_VERSION);
         }
+    }
+
+    /// These ranges are zeros here because they were corrupt in the cluster.
+    pub(crate) fn add_corrupt_ranges(&mut self, ranges: &[Range<u64>]) {
+        for range in ranges {
+            let length = range.end - range.start;
+            self.add_corrupt_bytes(length);
+            let has_room = self.corrupt_ranges.len() < LOST_RANGES_MAX;
+            match self.corrupt_ranges.last_mut() {
+                Some(last) if last.0.saturating_add(last.1) == range.start => last.1 += length,
+                _ if has_room => self.corrupt_ranges.push((range.start, length)),
+                _ => {}
+            }
+        }
+    }
+
+    /// Where it has zeros in place of data, ascending. `None` unless it records all such places.
+    pub(crate) fn lost_places(&self) -> Option<Vec<Range<u64>>> {
+        let ranges = self.lost_ranges.iter().chain(&self.corrupt_ranges);
+        let ranges = ranges.map(|(offset, length)| Some(*offset..offset.checked_add(*length)?));
+        let mut ranges: Vec<Range<u64>> = ranges.collect::<Option<_>>()?;
+        ranges.sort_by_key(|range| range.start);
+        let is_sector = |it: &Range<u64>| (it.start | it.end).is_multiple_of(512) && !it.is_empty();
+        let is_sound = ranges.is_sorted_by(|a, b| a.end <= b.start) && ranges.iter().all(is_sector);
+        let bytes = || ranges.iter().map(|it| it.end - it.start).sum::<u64>();
+        let is_complete = is_sound && bytes() == self.lost_bytes.unwrap_or(0);
+        (is_complete && !is_unfinished(&self.disk.description)).then_some(ranges)
     }
 
     /// Why it has zeros in place of some of its disk's data, however intact its files are.

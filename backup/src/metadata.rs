@@ -548,16 +548,22 @@ impl Repository {
         backups
             .retain(|it| it.cluster == rule.cluster && scope.counts(rule, it.made_by.as_deref()));
         backups.sort_by_key(|it| std::cmp::Reverse((Some(it.id.as_str()) == newest, it.taken)));
-        let facts = backups.iter().map(|it| (it.taken.0, it.problem.is_none()));
-        let keeps = rule.keeps(facts, self.env.cluster_time().earliest.0);
+        let candidates = Vec::from_iter(backups.iter().map(MetadataBackup::candidate));
+        let (order, now) = (Vec::from_iter(0..backups.len()), self.env.cluster_time());
+        let verdicts = rule.reasons(&candidates, &[&order], now.earliest.0);
         let mut removal = Removal {
             dry_run: rule.dry_run,
             ..Removal::default()
         };
-        for (backup, is_kept) in backups.iter().zip(keeps) {
-            if !is_kept && rule.may_delete(backup.made_by.as_deref()) {
-                removal.deleted.push(backup.id.clone());
+        for (backup, reasons) in backups.iter().zip(verdicts) {
+            let id = backup.id.clone();
+            if reasons.is_empty() {
+                removal.deleted.push(id);
                 removal.freed_bytes += backup.stored_bytes.filter(|_| !rule.dry_run).unwrap_or(0);
+            } else if rule.dry_run {
+                removal
+                    .kept
+                    .push(hedgerow_admin::KeptBackup { id, reasons });
             }
         }
         if !removal.deleted.is_empty() {

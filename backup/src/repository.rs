@@ -13,6 +13,7 @@ use hedgerow_protocol::BackupTargetRecord;
 use serde::{Deserialize, Serialize};
 
 use crate::cipher::plain_length;
+use crate::keys::MaybeCipher;
 use crate::manifest::{Entry, FORMAT_VERSION, LEAF_BYTES, Manifest, decode_page};
 use crate::object::{self, CHUNK_BYTES, Contents, Hash, STORED_BYTES_MAX, is_hex};
 use crate::store::{self, Store};
@@ -39,6 +40,7 @@ struct Marker {
 }
 
 /// The backups at one target. Any number of processes may use it at once.
+#[derive(Clone)]
 pub struct Repository {
     pub(crate) env: Env,
     pub(crate) store: Arc<dyn Store>,
@@ -236,6 +238,24 @@ impl Repository {
             true => Ok(data.into()),
             false => Err(damage("chunk", chunk, "has the wrong length")),
         }
+    }
+
+    /// The same without its seal. A damaged chunk is marked.
+    pub(crate) async fn plaintext(
+        &self,
+        chunk: &Entry,
+        manifest: &Manifest,
+        cipher: &MaybeCipher,
+    ) -> Result<Bytes> {
+        let data = self
+            .marking(chunk, self.chunk(chunk, manifest).await)
+            .await?;
+        let Some(cipher) = cipher.clone() else {
+            return Ok(data);
+        };
+        let opened = self.env.blocking("backup-open", move || cipher.open(&data));
+        let wrong = || damage("chunk", chunk, "cannot be decrypted");
+        Ok(opened.await.ok_or_else(wrong)?.into())
     }
 
     /// The entries of a page that covers `span` bytes of the disk.

@@ -20,7 +20,6 @@ use crate::keys::{self, MaybeCipher};
 use crate::manifest::{Entry, INDEX_BYTES, LEAF_BYTES, Manifest, total_bytes};
 use crate::object::CHUNK_BYTES;
 use crate::owner::Origin;
-use crate::repository::damage;
 use crate::settings::{self, completed, keep_rdm};
 use crate::{Backup, BackupError, IN_FLIGHT, Progress, Repository, Result, access, bucket};
 
@@ -198,14 +197,10 @@ impl Reader<'_> {
 
     pub(crate) async fn chunk(&self, chunk: &Entry) -> Result<Bytes> {
         self.progress.check()?;
-        let repository = self.repository;
-        let stored = repository.chunk(chunk, self.manifest).await;
-        let mut data = repository.marking(chunk, stored).await?;
-        if let Some(cipher) = self.cipher.clone() {
-            let opened = (repository.env).blocking("backup-open", move || cipher.open(&data));
-            let wrong = || damage("chunk", chunk, "cannot be decrypted");
-            data = opened.await.ok_or_else(wrong)?.into();
-        }
+        let data = (self
+            .repository
+            .plaintext(chunk, self.manifest, &self.cipher))
+        .await?;
         self.progress.advance(chunk.bytes);
         Ok(data)
     }
@@ -302,7 +297,7 @@ impl Repository {
             // Outside `work`, which is dropped if the lock is lost.
             let created = OnceLock::new();
             let work = async {
-                let item = self.choose(client, which).await?;
+                let item = self.choose(Some(client), which).await?;
                 let manifest = restorable(&item, skips)?;
                 let reader = Reader {
                     repository: self,
@@ -353,12 +348,14 @@ impl Repository {
         })
     }
 
-    async fn choose(&self, client: &AdminClient, which: &str) -> Result<Item> {
+    /// With a `client` it also finds a disk's backups under a former name.
+    pub(crate) async fn choose(&self, client: Option<&AdminClient>, which: &str) -> Result<Item> {
         if which.contains('_') {
             return self.finished(which).await;
         }
         let mut items = self.catalog(Some(which)).await?;
         if items.is_empty()
+            && let Some(client) = client
             && let Ok(renamed) = client.find_disk(which).await
         {
             items = self

@@ -1,10 +1,11 @@
 //! The commands `hedgerow backup ...`.
 //!
-//! Invariant: only `create`, `restore`, `target`, `schedule`, `verify --keys` and the name of a target need a
-//! cluster.
+//! Invariant: only `create`, `restore`, `target`, `schedule`, `verify --keys`, the name of a target and
+//! encrypted data need a cluster.
 
 mod location;
 mod metadata;
+mod parts;
 pub(crate) mod schedules;
 mod targets;
 mod text;
@@ -27,6 +28,7 @@ pub(crate) use self::location::{Location, S3Flags};
 use crate::client::{ClientOptions, Session};
 use crate::disk::DiskFlags;
 use crate::disk::handover::HandoverFlags;
+use crate::keep_flags::TierFlags;
 use crate::out::say;
 use crate::snapshot::Source;
 use crate::{confirm, duration, process, progress, render};
@@ -72,6 +74,14 @@ pub(crate) enum BackupCommand {
     /// disk that was backed up, whatever default a flag shows. In the same cluster so are the tenant
     /// and the data centres; `--tenant none` and `--data-centres any` remove them
     Restore(Box<Restore>),
+    /// List the files or objects in the backup of a share or a bucket. Needs a cluster only if that is encrypted
+    Files(parts::Files),
+    /// Copy a file, folder, object or prefix from the backup of a share or a bucket into a new local
+    /// folder. Needs a cluster only for encrypted data
+    Extract(parts::Extract),
+    /// Serve a disk's backup read-only over NBD on a Unix socket, until Ctrl-C. Needs a cluster only
+    /// if the backup is encrypted
+    Serve(parts::Serve),
     /// Delete a backup, and the chunks that no other needs. Needs no cluster
     Delete {
         #[command(flatten)]
@@ -135,7 +145,7 @@ pub(crate) struct Restore {
 
 /// `hedgerow backup expire`
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("keep").required(true).multiple(true)))]
+#[command(group(ArgGroup::new("keep").required(true).multiple(true).args(TierFlags::IDS)))]
 pub(crate) struct Expire {
     #[command(flatten)]
     location: Location,
@@ -147,6 +157,8 @@ pub(crate) struct Expire {
     /// Keep the backups whose snapshots are younger than this, such as 30d or 6mo
     #[arg(long, value_name = "TIME", group = "keep", value_parser = duration::parse_retention)]
     keep_within: Option<Duration>,
+    #[command(flatten)]
+    tiers: TierFlags,
     /// Only the backups of the cluster with this id, which `backup list --json` shows
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
@@ -157,10 +169,10 @@ pub(crate) struct Expire {
     #[arg(long, requires = "cluster", conflicts_with_all = ["disk", "disk_ids"])]
     metadata: bool,
     /// Delete only the backups that `backup list` shows with this maker: manual, none, or a
-    /// schedule's mark. The others still count towards --keep-last
+    /// schedule's mark. The others still count towards the numbers to keep
     #[arg(long, value_name = "MARK")]
     made_by: Option<String>,
-    /// Only list what would be deleted
+    /// Only list what would be deleted, and say why each other backup stays
     #[arg(long)]
     dry_run: bool,
 }
@@ -204,6 +216,9 @@ pub(crate) fn run(
                 runner.verify(&location, id.as_deref(), keys).await
             }
             BackupCommand::Restore(restore) => runner.restore(*restore).await,
+            BackupCommand::Files(files) => runner.files(files).await,
+            BackupCommand::Extract(extract) => runner.extract(extract).await,
+            BackupCommand::Serve(serve) => runner.serve(serve).await,
             BackupCommand::Delete { location, id, yes } => runner.delete(&location, &id, yes).await,
             BackupCommand::Expire(expire) => runner.expire(expire).await,
             BackupCommand::Schedule { command } => {
@@ -271,7 +286,15 @@ impl Runner {
         job: impl Future<Output = Result<T, BackupError>>,
     ) -> anyhow::Result<T> {
         let line = || self.progress.view().to_string();
-        let mut job = pin!(progress::shown(&self.env, line, Box::pin(job)));
+        (self.wait_quietly(progress::shown(&self.env, line, Box::pin(job)))).await
+    }
+
+    /// As [`Self::wait`], without a line of progress.
+    async fn wait_quietly<T>(
+        &self,
+        job: impl Future<Output = Result<T, BackupError>>,
+    ) -> anyhow::Result<T> {
+        let mut job = pin!(job);
         tokio::select! {
             biased;
             () = process::stop_signal() => self.progress.interrupt(),
@@ -372,6 +395,7 @@ impl Runner {
         let rule = ExpiryRule {
             keep_last: expire.keep_last,
             keep_within_seconds: expire.keep_within.map(|time| time.as_secs()),
+            keep_tiers: expire.tiers.tiers(),
             disk: expire.disk,
             cluster: expire.cluster,
             disk_ids: expire.disk_ids,
@@ -419,7 +443,11 @@ impl Runner {
     }
 
     fn print_removal(&self, removal: &Removal) {
-        let lines = [&removal.deleted[..], &[removal.summary()]].concat();
+        let mut lines = match removal.dry_run {
+            true => text::plan(&removal.deleted, &removal.kept),
+            false => removal.deleted.clone(),
+        };
+        lines.push(removal.summary());
         self.print(removal, &lines.join("\n"), &removal.warnings);
     }
 }

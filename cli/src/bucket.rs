@@ -2,8 +2,10 @@
 //!
 //! Invariant: a bucket is looked up by name once, and each change names that bucket by its id.
 
+mod import;
 mod notify;
 mod text;
+mod versions;
 
 use std::path::PathBuf;
 
@@ -44,6 +46,15 @@ pub(crate) enum BucketCommand {
     },
     /// Change a bucket's quotas, versioning, policy, owner or limits, also while it is in use
     Set(SetBucket),
+    /// List the versions and delete markers of a bucket's objects
+    Versions(versions::ListVersions),
+    /// Save an object, or an earlier version of it, to a file
+    Get(versions::GetObject),
+    /// Undelete an object, or make earlier versions current: of one key, or of a prefix as of a time
+    Restore(versions::RestoreObjects),
+    /// Copy a bucket of any S3 service, with its versions, into a new private bucket. Repeat the
+    /// command to resume it, or to catch up. A repeat ignores the flags that create the bucket
+    Import(Box<import::ImportBucket>),
     /// Add, list and remove the rules that send a bucket's events to webhooks
     #[command(subcommand)]
     Notify(notify::NotifyCommand),
@@ -235,6 +246,10 @@ pub(crate) fn run(
             }
             BucketCommand::Show { name } => show_with_backup(session, &name).await?,
             BucketCommand::Set(options) => set(session, options).await?,
+            BucketCommand::Versions(options) => versions::list(session, options).await?,
+            BucketCommand::Get(options) => versions::get(session, options).await?,
+            BucketCommand::Restore(options) => versions::restore(session, options).await?,
+            BucketCommand::Import(options) => import::run(session, *options).await?,
             BucketCommand::Notify(command) => notify::run(session, command).await?,
             BucketCommand::Delete { name, flags } => delete(session, &name, flags).await?,
             BucketCommand::Undelete(options) => {
@@ -245,7 +260,7 @@ pub(crate) fn run(
     })
 }
 
-async fn create(session: &Session, options: CreateBucket) -> anyhow::Result<()> {
+async fn create_quietly(session: &Session, options: &CreateBucket) -> anyhow::Result<Bucket> {
     let client = &session.client;
     let spec = options.spec()?;
     options.common.policy.confirm(client).await?;
@@ -262,6 +277,11 @@ async fn create(session: &Session, options: CreateBucket) -> anyhow::Result<()> 
         (session.wait("setting its quota", setting).await)
             .context("the bucket was created, but setting its quota failed")?;
     }
+    Ok(bucket)
+}
+
+async fn create(session: &Session, options: CreateBucket) -> anyhow::Result<()> {
+    let (client, bucket) = (&session.client, create_quietly(session, &options).await?);
     if session.options.json {
         say!("{}", render::json(&json!({ "bucket": bucket })));
         return Ok(());
@@ -439,16 +459,18 @@ async fn settings_if_known(
 async fn show_with_backup(session: &Session, name: &str) -> Result<(), AdminError> {
     let mut details = show(session, name).await?;
     let settings = settings_if_known(session, &mut details).await;
-    let backup = crate::backup::schedules::of_disk(session, name).await;
+    let [backup, second] = crate::backup::schedules::of_disk(session, name).await;
     if session.options.json {
         say!(
             "{}",
-            render::json(&json!({ "bucket": details, "settings": settings, "backup": backup }))
+            render::json(&json!({
+                "bucket": details, "settings": settings, "backup": backup, "second_backup": second,
+            }))
         );
     } else {
-        let fields = backup.as_ref().map(crate::backup::schedules::fields);
+        let fields = (backup.iter().chain(&second)).map(crate::backup::schedules::fields);
         let text = text::details(&details, settings.as_ref());
-        say!("{text}{}", fields.unwrap_or_default());
+        say!("{text}{}", String::from_iter(fields));
     }
     Ok(())
 }

@@ -10,11 +10,12 @@ pub(crate) mod erasure;
 mod export;
 pub(crate) mod handover;
 mod image_decoder;
+mod image_encoder;
 mod image_format;
 mod image_length;
 mod image_limits;
 mod image_source;
-mod image_target;
+pub(crate) mod image_target;
 mod import;
 mod list;
 pub(crate) mod nvme;
@@ -83,7 +84,7 @@ pub(crate) enum DiskCommand {
     },
     /// Create a disk from an image. Holes and blocks of zeros take no space
     Import(import::ImportDisk),
-    /// Write a disk or a snapshot to a sparse raw image. The disk may be in use
+    /// Write a disk or a snapshot to a raw, qcow2, VMDK or VHDX image. The disk may be in use
     Export(export::ExportDisk),
     /// List the virtual disks
     List(list::ListDisks),
@@ -479,15 +480,13 @@ async fn show_with_copies(session: &Session, name: &str) -> anyhow::Result<()> {
     // If the copies cannot be located, the rest is still worth showing.
     let (mut details, copies) = (details?, copies.ok());
     let space = space(session, &mut details).await;
-    let backup = crate::backup::schedules::of_disk(session, name).await;
+    let [backup, second] = crate::backup::schedules::of_disk(session, name).await;
     if session.options.json {
-        let document = json!({ "disk": details, "copies": copies, "space": space, "savings": savings, "backup": backup });
+        let document = json!({ "disk": details, "copies": copies, "space": space, "savings": savings, "backup": backup, "second_backup": second });
         say!("{}", render::json(&document));
     } else {
-        let backup = backup
-            .as_ref()
-            .map(crate::backup::schedules::fields)
-            .unwrap_or_default();
+        let backups = backup.iter().chain(&second);
+        let backup = String::from_iter(backups.map(crate::backup::schedules::fields));
         let copies = copies.as_ref().map(text::copies).unwrap_or_default();
         say!(
             "{}{backup}{copies}{}",

@@ -23,7 +23,7 @@ pub(crate) fn write_bytes(bytes: &[u8]) {
 }
 
 /// Ends the command unless all was written.
-fn end_unless(written: std::io::Result<()>) {
+pub(crate) fn end_unless(written: std::io::Result<()>) {
     let Err(error) = written else { return };
     if error.kind() != std::io::ErrorKind::BrokenPipe {
         eprintln!("hedgerow: standard output: {error}");

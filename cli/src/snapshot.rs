@@ -4,6 +4,7 @@
 //! person confirms is therefore the snapshot that is deleted or reverted to.
 
 mod diff;
+mod expire;
 mod names;
 mod text;
 
@@ -15,6 +16,7 @@ use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{AdminError, ErrorCode, NewSnapshot, Snapshot, TaskKind};
 use serde_json::json;
 
+pub(crate) use self::expire::released_by;
 use self::names::SnapshotName;
 pub(crate) use self::names::Source;
 use crate::client::Session;
@@ -50,6 +52,8 @@ pub(crate) enum SnapshotCommand {
         #[arg(long, short)]
         yes: bool,
     },
+    /// Delete a disk's old snapshots now, except those that a flag selects and those with holds
+    Expire(expire::ExpireSnapshots),
     /// Give a detached disk the contents of one of its snapshots. It first takes a snapshot that
     /// undoes this, and expires like the trash. Interrupting this does not stop the revert
     Revert {
@@ -153,6 +157,7 @@ pub(crate) fn run(
                 no_undo,
                 yes,
             } => revert(session, &snapshot, !no_undo, yes).await?,
+            SnapshotCommand::Expire(options) => expire::run(session, options).await?,
             SnapshotCommand::Diff(options) => diff::run(session, &options).await?,
             SnapshotCommand::Hold(hold) => add_hold(session, &hold).await?,
             SnapshotCommand::Release { hold, yes } => release(session, &hold, yes).await?,

@@ -218,11 +218,15 @@ def objects(folder: Path) -> list[tuple[str, Json, Json]]:
             {"quota_objects": 5, "versioning": False, "description": "Photos"},
         ),
         ("access_key", key, {}),
-        ("snapshot_schedule", {"name": "vm", "every": "1h", "keep": "1d"}, {"keep": "2w"}),
+        (
+            "snapshot_schedule",
+            {"name": "vm", "every": "1h", "keep": "1d", "keep_tiers": {}},
+            {"keep": "2w", "keep_tiers": {"monthly": 12}},
+        ),
         (
             "backup_schedule",
             {"name": "disk:db", "target": "offsite", "every": "1d", "keep_last": 3},
-            {"keep_last": 5, "at": "02:30"},
+            {"keep_last": 5, "at": "02:30", "keep_tiers": {"daily": 7, "yearly": "unlimited"}},
         ),
     ]
 

@@ -4,6 +4,9 @@ runbook_prepare() {
     ip address add 10.0.0.1/32 dev lo
     modprobe loop
     accounts.sh
+    # The guest's systemd believes that it runs in a container, where it would skip this unit.
+    mkdir -p /etc/systemd/system/multipathd.service.d
+    printf '[Unit]\nConditionVirtualization=\n' > /etc/systemd/system/multipathd.service.d/guest.conf
     ln -s /job/*.deb ~ann
 }
 
@@ -30,11 +33,13 @@ runbook_follow() {
 runbook_become_host() {
     ip address add 10.0.0.9/32 dev lo
     ip route replace local 10.0.0.1 dev lo src 10.0.0.9 table local
+    modprobe -a dm_multipath dm_service_time scsi_dh_alua
     start_iscsid
 }
 
 runbook_check_mount() {
     package_inside 'same ext4 "$(findmnt -no FSTYPE /mnt)"; cp /etc/hosts /mnt; umount /mnt'
+    package_inside 'multipath -F'
     iscsiadm -m node --logout
     ip route replace local 10.0.0.1 dev lo src 10.0.0.1 table local
 }

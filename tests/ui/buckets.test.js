@@ -3,6 +3,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { readFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { after, test } from "node:test";
 import { loaded, openBrowser, overflow } from "./browser.js";
@@ -225,5 +226,35 @@ test("deleting a bucket that has only old versions names their size, and needs f
   await dialog.getByText(/the bucket with its 2\sKiB of old versions/).waitFor();
   await fill("Type the bucket's name to confirm", "logs");
   assert.ok(await dialog.getByRole("button", { name: "Delete bucket" }).isDisabled());
+  assert.deepEqual(problems, []);
+});
+
+test("a deleted object is downloaded and undeleted, and its folder is rolled back", async () => {
+  const keys = async () => (await api("GET", `${BUCKET}/objects`)).items.map(({ key }) => key);
+  await api("PATCH", BUCKET, { quota_objects: null });
+  await page.reload();
+  await page.getByRole("link", { name: "Show versions and deleted objects" }).click();
+  // A test cannot answer the browser's file picker.
+  await page.evaluate(() => Reflect.deleteProperty(window, "showSaveFilePicker"));
+  const download = page.waitForEvent("download");
+  await page.getByRole("button", { name: /^Download a of/ }).click();
+  assert.deepEqual(await readFile(await (await download).path()), Buffer.alloc(1024));
+  await checkLayout();
+  await page.getByRole("button", { name: /^Undelete a of/ }).click();
+  await submit("Undelete");
+  assert.deepEqual(await keys(), ["a"]);
+
+  await click("Restore folder");
+  await fill("As of (your local time)", "2020-01-01T00:00");
+  await dialog.getByLabel("Delete newer objects").check();
+  await submit("Count changes");
+  await page.getByText("Would change 1 key.").waitFor();
+  assert.deepEqual(await keys(), ["a"]);
+  await click("Restore folder");
+  await fill("As of (your local time)", "2020-01-01T00:00");
+  await dialog.getByLabel("Delete newer objects").check();
+  await dialog.getByLabel("Dry run").uncheck();
+  await submit("Restore folder");
+  assert.deepEqual(await keys(), []);
   assert.deepEqual(problems, []);
 });

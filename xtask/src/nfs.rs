@@ -118,6 +118,16 @@ impl Call {
         Self::on(9, directory).opaque(name.as_bytes()).mode(0o755)
     }
 
+    pub(crate) fn symlink(directory: &Handle, name: &str, target: &str) -> Self {
+        let call = Self::on(10, directory).opaque(name.as_bytes());
+        call.mode(0o777).opaque(target.as_bytes())
+    }
+
+    pub(crate) fn link(file: &Handle, directory: &Handle, name: &str) -> Self {
+        let call = Self::on(15, file).opaque(&directory.0);
+        call.opaque(name.as_bytes())
+    }
+
     pub(crate) fn remove(directory: &Handle, name: &str) -> Self {
         Self::on(12, directory).opaque(name.as_bytes())
     }

@@ -426,7 +426,7 @@ async fn verify_backups(
 
 /// Delete old backups
 ///
-/// Needs `keep_last`, `keep_within_seconds`, or both.
+/// Needs at least one of `keep_last`, `keep_within_seconds` and `keep_tiers`.
 #[utoipa::path(
     post, path = "/backup-targets/{name}/expire", tag = "backups",
     params(TargetPath, IdempotencyKey), request_body = ExpiryRule,

@@ -30,9 +30,10 @@ pub(super) fn routes() -> OpenApiRouter {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 struct SubjectPath {
-    /// `disk:NAME` (also for a share or a bucket), `class:NAME` or `metadata`.
+    /// `disk:NAME` (also for a share or a bucket), `class:NAME` or `metadata`. `second:NAME` is a
+    /// disk's second schedule, which has another target.
     #[param(
-        pattern = "^(metadata|(disk|class):[a-z0-9.-]{1,128})$",
+        pattern = "^(metadata|(disk|second|class):[a-z0-9.-]{1,128})$",
         example = "disk:db-1"
     )]
     subject: String,
@@ -42,10 +43,11 @@ impl SubjectPath {
     fn parsed(&self) -> Result<BackupSubject, Problem> {
         match self.subject.split_once(':') {
             Some(("disk", name)) => Ok(BackupSubject::Disk(name.into())),
+            Some(("second", name)) => Ok(BackupSubject::Second(name.into())),
             Some(("class", name)) => Ok(BackupSubject::Class(name.into())),
             None if self.subject == "metadata" => Ok(BackupSubject::Metadata),
             _ => Err(Problem::invalid(
-                "the subject is disk:NAME, class:NAME or metadata",
+                "the subject is disk:NAME, second:NAME, class:NAME or metadata",
             )),
         }
     }
@@ -83,7 +85,15 @@ async fn list_backup_schedules(
         disk,
     } = query;
     let all = caller.client.scheduled_backups(disk.as_deref()).await?;
-    let page = Paging { limit, cursor }.cut(all, |one| format!("{}:{}", one.kind, one.name))?;
+    let place = |one: &ScheduledBackup| {
+        format!(
+            "{}:{}{}",
+            one.kind,
+            one.name,
+            if one.second { "+" } else { "" }
+        )
+    };
+    let page = Paging { limit, cursor }.cut(all, place)?;
     Ok(ScheduledBackupList::of(page))
 }
 
@@ -107,7 +117,7 @@ async fn get_backup_schedule(
 
 /// Set a backup schedule
 ///
-/// Needs `keep_last`, a `keep_within_seconds` of at least one interval, or both. That of a class or
+/// Needs `keep_last`, `keep_tiers`, or a `keep_within_seconds` of at least one interval. That of a class or
 /// of the metadata is for admins. `Warning` headers say what it replaces, and which backups expire.
 #[utoipa::path(
     put, path = "/backup-schedules/{subject}", tag = "backups", params(SubjectPath),

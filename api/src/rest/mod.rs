@@ -44,6 +44,7 @@ mod tenancy;
 #[cfg(test)]
 mod tests;
 mod trash;
+mod versions;
 
 pub(crate) use self::images::IMAGE_DOWNLOAD_BYTES;
 use axum::Router;
@@ -72,6 +73,7 @@ fn routes() -> OpenApiRouter {
         .merge(bucket_settings::routes())
         .merge(destinations::routes())
         .merge(objects::routes())
+        .merge(versions::routes())
         .merge(nodes::routes())
         .merge(pairs::routes())
         .merge(cluster::routes())

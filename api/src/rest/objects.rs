@@ -3,7 +3,7 @@
 //! Invariants: the node authorises a transfer before any of its bytes move; an object is sent only
 //! as an attachment of a type that no browser renders; a failed download is cut before its
 //! `Content-Length`, and a failed upload stores nothing.
-//! Does not: know versions, ranges or multipart uploads. S3 and Swift do.
+//! Does not: know ranges or multipart uploads. S3 and Swift do.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,7 @@ pub(super) fn routes() -> OpenApiRouter {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
-struct ListQuery {
+pub(super) struct ListQuery {
     #[param(ignore)]
     limit: Option<u32>,
     #[param(ignore)]
@@ -67,6 +67,19 @@ struct ListQuery {
     /// List the keys that have this after the prefix as their common prefix; `/` gives folders.
     #[param(max_length = 1024)]
     delimiter: Option<String>,
+}
+
+impl ListQuery {
+    pub(super) fn filter(self) -> Result<ObjectFilter, Problem> {
+        let (limit, cursor) = (self.limit, self.cursor);
+        let paging = Paging { limit, cursor };
+        Ok(ObjectFilter {
+            prefix: self.prefix.unwrap_or_default(),
+            delimiter: self.delimiter.unwrap_or_default(),
+            after: paging.after()?,
+            limit: Some(paging.limit()?),
+        })
+    }
 }
 
 /// One page of objects and common prefixes. `limit` counts both.
@@ -93,15 +106,7 @@ async fn list_objects(
     Path(path): Path<BucketPath>,
     Query(query): Query<ListQuery>,
 ) -> Result<Json<ObjectList>, Problem> {
-    let (limit, cursor) = (query.limit, query.cursor);
-    let paging = Paging { limit, cursor };
-    let filter = ObjectFilter {
-        prefix: query.prefix.unwrap_or_default(),
-        delimiter: query.delimiter.unwrap_or_default(),
-        after: paging.after()?,
-        limit: Some(paging.limit()?),
-    };
-    let page = caller.client.page_objects(&path.name, filter).await?;
+    let page = (caller.client.page_objects(&path.name, query.filter()?)).await?;
     Ok(Json(ObjectList {
         items: page.objects,
         prefixes: page.prefixes,
@@ -113,10 +118,10 @@ async fn list_objects(
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
-struct ObjectKey {
+pub(super) struct ObjectKey {
     /// The object's key: 1 to 1,024 bytes of UTF-8, percent-encoded. A `+` stands for a space.
     #[param(min_length = 1, max_length = 1024, example = "2026/beach.jpg")]
-    key: String,
+    pub(super) key: String,
 }
 
 impl<S: Sync> FromRequestParts<S> for ObjectKey {
@@ -179,9 +184,24 @@ async fn read_object(
     deadline: Option<Extension<ConnectionDeadline>>,
     method: Method,
 ) -> Result<Response, Problem> {
-    let entry = caller.client.authorize_download(&path.name, &key).await?;
+    let object = (path.name, key, VersionChoice::Current);
+    download(caller, object, deadline, method).await
+}
+
+pub(super) async fn download(
+    caller: Caller,
+    (name, key, version): (String, String, VersionChoice),
+    deadline: Option<Extension<ConnectionDeadline>>,
+    method: Method,
+) -> Result<Response, Problem> {
+    let audited = match version {
+        VersionChoice::Current => key.clone(),
+        VersionChoice::Null => format!("{key}?versionId=null"),
+        VersionChoice::Exactly(stamp) => format!("{key}?versionId={stamp}"),
+    };
+    let entry = caller.client.authorize_download(&name, &audited).await?;
     let (bucket, permit) = begin(&caller, entry).await?;
-    let download = (bucket.get(&key, VersionChoice::Current, ObjectRange::All)).await?;
+    let download = bucket.get(&key, version, ObjectRange::All).await?;
     let head = [
         (header::CONTENT_TYPE, OCTET_STREAM.to_owned()),
         (header::CONTENT_LENGTH, download.head().size.to_string()),
@@ -202,7 +222,7 @@ async fn read_object(
                 env,
                 Warn,
                 "api",
-                { bucket = path.name },
+                { bucket = name },
                 "a download failed: {error}"
             );
         }

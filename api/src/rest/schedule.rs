@@ -5,7 +5,6 @@
 
 use axum::http::StatusCode;
 use hedgerow_admin::{AdminClient, AdminError, DiskDetails, ErrorCode, SnapshotSchedule};
-use hedgerow_protocol::Schedule;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -53,8 +52,7 @@ pub(super) fn describe(document: &mut Value) {
 
 /// Refuses a schedule that the cluster would refuse.
 pub(super) fn check(schedule: SnapshotSchedule) -> Result<(), Problem> {
-    let checked = Schedule::from(schedule).check();
-    checked.map_err(|why| Problem::invalid(format!("schedule: {why}")))
+    (schedule.check()).map_err(|why| Problem::invalid(format!("schedule: {why}")))
 }
 
 /// Gives `disk` the schedule, unless it has it.

@@ -6,6 +6,7 @@ import { NameChoice } from "../components/name-choice.js";
 import { useList } from "../components/pager.js";
 import { withCommands } from "../components/prose.js";
 import { QuantityField, TIME_UNITS, quantity, valueOf } from "../components/quantity.js";
+import { TierFields, tierValues, tiersOf } from "../components/tiers.js";
 import { path, send, warnings } from "../lib/api.js";
 import { sentence } from "../lib/format.js";
 import { html } from "../lib/html.js";
@@ -21,9 +22,10 @@ const KINDS = [
   ["metadata", "The metadata"],
 ];
 
-/** @param {{ kind: string, name: string }} subject */
-export function schedulePath({ kind, name }) {
-  return path`/backup-schedules/${kind === "metadata" ? kind : `${kind}:${name}`}`;
+/** @param {{ kind: string, name: string, second: boolean }} subject */
+export function schedulePath({ kind, name, second }) {
+  const owner = kind === "disk" && second ? "second" : kind;
+  return path`/backup-schedules/${kind === "metadata" ? kind : `${owner}:${name}`}`;
 }
 
 /**
@@ -64,6 +66,11 @@ async function saveSchedule(where, schedule, present) {
   return openDialog(ConfirmSchedule, { preview, onSubmit: store });
 }
 
+const SECOND = {
+  label: "Second schedule",
+  hint: "Leaves the disk's first schedule, which must have another target.",
+};
+
 /** @param {{ present?: Api.ScheduledBackup }} props */
 export function ScheduleBackups({ present }) {
   const old = present?.schedule;
@@ -77,6 +84,8 @@ export function ScheduleBackups({ present }) {
     age: old?.keep_within_seconds
       ? quantity(old.keep_within_seconds, TIME_UNITS)
       : { amount: "", unit: "days", units: TIME_UNITS },
+    tiers: tierValues(old?.keep_tiers),
+    second: present?.second ?? false,
     encrypt: old?.encrypt ?? false,
   });
   const { kind } = values;
@@ -93,13 +102,14 @@ export function ScheduleBackups({ present }) {
       at_seconds: 3600 * hours + 60 * minutes,
       keep_last: values.last === "" ? null : Number(values.last),
       keep_within_seconds: valueOf(values.age),
+      ...tiersOf(values.tiers),
       encrypt: values.encrypt,
       skip_lost: old?.skip_lost ?? false,
     };
     return saveSchedule(schedulePath(values), schedule, present);
   };
   return html`<${FormDialog} title="Schedule backups" action="Save schedule" onSubmit=${save}
-    disabled=${values.last === "" && values.age.amount === ""}>
+    disabled=${values.last === "" && values.age.amount === "" && !tiersOf(values.tiers).keep_tiers}>
     ${
       may("administer") &&
       html`<${Segments} label="Back up" options=${KINDS} value=${kind}
@@ -122,6 +132,8 @@ export function ScheduleBackups({ present }) {
         title="A whole number, 1 or more" ...${bind("last")} />
       <${QuantityField} label="Keep those younger than" ...${bind("age")} />
     </div>
+    <${TierFields} ...${bind("tiers")} />
+    ${kind === "disk" && html`<${Checkbox} ...${SECOND} ...${bind("second")} />`}
     ${
       kind !== "metadata" &&
       html`<${Checkbox} label="Encrypt" hint=${ENCRYPT_HINT} ...${bind("encrypt")} />`

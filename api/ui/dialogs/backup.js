@@ -6,6 +6,7 @@ import { Notice } from "../components/layout.js";
 import { NameChoice } from "../components/name-choice.js";
 import { useList } from "../components/pager.js";
 import { QuantityField, TIME_UNITS, valueOf } from "../components/quantity.js";
+import { TierFields, tierValues, tiersOf } from "../components/tiers.js";
 import { path, send } from "../lib/api.js";
 import { html } from "../lib/html.js";
 import { link, navigate } from "../lib/router.js";
@@ -51,12 +52,13 @@ export function BackUp({ target = "", disk = "", snapshot = "" }) {
 /** @param {{ target: string, disk: string }} props an empty `disk` means all */
 export function Expire({ target, disk }) {
   const age = { amount: "30", unit: "days", units: TIME_UNITS };
-  const { values, bind } = useForm({ last: "7", age, disk, isDry: false });
+  const { values, bind } = useForm({ last: "7", age, tiers: tierValues(), disk, isDry: false });
   const start = async () => {
     /** @type {Api.ExpiryRule} */
     const rule = {
       keep_last: values.last === "" ? null : Number(values.last),
       keep_within_seconds: valueOf(values.age),
+      ...tiersOf(values.tiers),
       disk: values.disk.trim() || null,
       dry_run: values.isDry,
     };
@@ -65,11 +67,12 @@ export function Expire({ target, disk }) {
   };
   return html`<${FormDialog} title="Expire backups at ${target}" onSubmit=${start}
     action=${values.isDry ? "Count old backups" : "Delete old backups"} danger=${!values.isDry}
-    disabled=${values.last === "" && values.age.amount === ""}>
-    <p>Deletes for good the backups that neither rule keeps, but never a disk's last good one.</p>
+    disabled=${values.last === "" && values.age.amount === "" && !tiersOf(values.tiers).keep_tiers}>
+    <p>Deletes for good the backups that no rule keeps, but never a disk's last good one.</p>
     <${TextField} label="Keep the newest of each disk" inputmode="numeric" pattern="[1-9][0-9]{0,8}"
       title="A whole number, 1 or more" ...${bind("last")} />
     <${QuantityField} label="Keep those younger than" ...${bind("age")} />
+    <${TierFields} ...${bind("tiers")} />
     <${TextField} label="Only of the disk" placeholder="All disks" ...${bind("disk")} />
     <${Checkbox} label="Dry run" hint="Counts them, and deletes nothing." ...${bind("isDry")} />
   <//>`;

@@ -2,6 +2,7 @@
 
 import { Segments } from "../components/fields.js";
 import { QuantityField, TIME_UNITS, quantity, valueOf } from "../components/quantity.js";
+import { TierFields, tierValues, tiersOf } from "../components/tiers.js";
 import { isUnchanged } from "../lib/changes.js";
 import { html } from "../lib/html.js";
 import { BACKUP_SCHEDULES, scheduleSummary } from "../lib/snapshots.js";
@@ -18,11 +19,13 @@ const CHOICES = [
 
 /** @param {Api.SnapshotSchedule | null} [schedule] */
 export function scheduleValues(schedule) {
-  const known = [...BACKUP_SCHEDULES].find(([, one]) => schedule && isUnchanged(one, schedule));
+  const plain = schedule?.keep_tiers ? null : schedule;
+  const known = [...BACKUP_SCHEDULES].find(([, one]) => plain && isUnchanged(one, plain));
   return {
     backup: schedule ? (known?.[0] ?? "custom") : "none",
     every: quantity(schedule?.every_seconds ?? TIME_UNITS.hours, TIME_UNITS),
     keep: quantity(schedule?.keep_seconds ?? 7 * TIME_UNITS.days, TIME_UNITS),
+    tiers: tierValues(schedule?.keep_tiers),
   };
 }
 
@@ -30,9 +33,10 @@ export function scheduleValues(schedule) {
  * @param {ScheduleValues} values
  * @returns {Api.SnapshotSchedule | null}
  */
-export function scheduleOf({ backup, every, keep }) {
+export function scheduleOf({ backup, every, keep, tiers }) {
   if (backup !== "custom") return BACKUP_SCHEDULES.get(backup) ?? null;
-  return { every_seconds: valueOf(every) || 0, keep_seconds: valueOf(keep) || 0 };
+  const times = { every_seconds: valueOf(every) || 0, keep_seconds: valueOf(keep) || 0 };
+  return { ...times, ...tiersOf(tiers) };
 }
 
 /**
@@ -60,6 +64,7 @@ export function ScheduleFields({ form: { values, bind } }) {
       html`<div class="columns fields">
         <${QuantityField} label="Take a snapshot every" required ...${bind("every")} />
         <${QuantityField} label="Keep each for" required ...${bind("keep")} />
-      </div>`
+      </div>
+      <${TierFields} ...${bind("tiers")} />`
     }`;
 }

@@ -5,7 +5,6 @@
 import { API, ApiError, get, path, problemOf, token, withQuery } from "./api.js";
 import { prepareSaving } from "./images.js";
 
-/** @import * as Api from "hedgerow-api" */
 /** @import { Progress } from "./images.js" */
 
 /** The most that the API takes in one request. */
@@ -82,9 +81,10 @@ export function upload(target, file, replace, { signal, advance }) {
  * Asks where to save the object, and returns the work that downloads it; null if the user chose
  * no file.
  * @param {string} bucket
- * @param {Api.ObjectSummary} object
+ * @param {{ key: string, version?: string }} object
  */
-export function prepareObjectDownload(bucket, { key }) {
+export function prepareObjectDownload(bucket, { key, version }) {
   const name = key.split("/").findLast((part) => !/^\.*$/.test(part)) ?? "object";
-  return prepareSaving(name, objectPath(bucket, key));
+  if (!version) return prepareSaving(name, objectPath(bucket, key));
+  return prepareSaving(name, path`/buckets/${bucket}/versions/${version}?key=${key}`);
 }

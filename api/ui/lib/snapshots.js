@@ -12,6 +12,18 @@ const DISK_NAME_LENGTH_MAX = 128;
 /** The start of the description of a disk that an import or a restore is still filling. */
 export const INCOMPLETE = "INCOMPLETE";
 
+/** The tiers of retention. */
+export const TIERS = /** @type {const} */ (["hourly", "daily", "weekly", "monthly", "yearly"]);
+
+/**
+ * Such as "7 daily" and "all yearly".
+ * @param {Api.RetentionTiers} [tiers]
+ */
+export function tierPhrases(tiers = {}) {
+  const kept = TIERS.filter((name) => tiers[name]);
+  return kept.map((name) => `${tiers[name] === -1 ? "all" : tiers[name]} ${name}`);
+}
+
 /** The choices of `disk create --backup`. */
 export const BACKUP_SCHEDULES = new Map(
   Object.entries({ "2w": 14, "1mo": 30, "2mo": 60, "6mo": 180 }).map(([name, days]) => [
@@ -60,5 +72,6 @@ export function scheduleSummary({ schedule, next_snapshot_at: time }) {
   if (!schedule) return "No schedule";
   const [every, keep] = [period(schedule.every_seconds), period(schedule.keep_seconds)];
   const next = time ? `. The next is due ${dueTime(time)}` : "";
-  return `A snapshot every ${every.replace(/^1 /, "")}, kept for ${keep}${next}`;
+  const kept = [keep, ...tierPhrases(schedule.keep_tiers)].join(", ");
+  return `A snapshot every ${every.replace(/^1 /, "")}, kept for ${kept}${next}`;
 }

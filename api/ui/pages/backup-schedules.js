@@ -14,6 +14,7 @@ import { POLL_MS } from "../lib/resource.js";
 import { link } from "../lib/router.js";
 import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
+import { tierPhrases } from "../lib/snapshots.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { List } from "../components/pager.js" */
@@ -49,9 +50,9 @@ function where({ schedule, class: from }) {
 }
 
 /** @param {Api.ScheduledBackup} one */
-function kept({ schedule: { keep_last: last, keep_within_seconds: age } }) {
+function kept({ schedule: { keep_last: last, keep_within_seconds: age, keep_tiers: tiers } }) {
   const rules = [last && `the newest ${last}`, age && `those of the last ${period(age)}`];
-  return rules.filter(Boolean).join(" and ");
+  return [...rules.filter(Boolean), ...tierPhrases(tiers)].join(" and ");
 }
 
 /** @param {Api.ScheduledBackup} one */
@@ -64,7 +65,7 @@ function nextRun({ next_at: time, progress }) {
 /** @param {Api.ScheduledBackup} one */
 function actions(one) {
   if (one.class || !may(one.kind === "disk" ? "operate" : "administer")) return null;
-  const name = subject(one);
+  const name = one.second ? `${subject(one)} to ${one.schedule.target}` : subject(one);
   const remove = () =>
     confirmAction({
       title: `Remove the schedule of ${name}?`,
@@ -94,7 +95,7 @@ export function BackupSchedules() {
       ? html`<${Empty} icon="backup" title="Nothing is backed up on a schedule">
           A disk's local snapshots stay in the cluster, and are lost with it.
         <//>`
-      : table("Scheduled backups", items, ({ kind, name }) => `${kind}:${name}`, [
+      : table("Scheduled backups", items, schedulePath, [
           { title: "Of", cell: subject },
           { title: "Target", cell: where },
           { title: "Keeps", kind: "double", cell: (one) => capitalise(kept(one)) },
@@ -111,10 +112,12 @@ export function BackupSchedules() {
 /** @param {{ disk: string }} props */
 export function DiskBackups({ disk }) {
   const { data } = useList(withQuery("/backup-schedules", { disk }));
-  /** @type {Api.ScheduledBackup | undefined} */
-  const one = data?.items[0];
-  if (!one) return data ? html`<a href=${link("backups")}>No schedule</a>` : UNKNOWN;
-  return html`${where(one)}<div>Keeps ${kept(one)}</div><div>Next run: ${nextRun(one)}</div>
-    <div>Last good: ${lastGood(one)}</div>
-    ${(one.state !== "ok" || one.warning) && state(one)}`;
+  /** @type {Api.ScheduledBackup[]} */
+  const jobs = data?.items ?? [];
+  if (jobs.length === 0) return data ? html`<a href=${link("backups")}>No schedule</a>` : UNKNOWN;
+  return jobs.map(
+    (one) => html`${where(one)}<div>Keeps ${kept(one)}</div><div>Next run: ${nextRun(one)}</div>
+      <div>Last good: ${lastGood(one)}</div>
+      ${(one.state !== "ok" || one.warning) && state(one)}`,
+  );
 }

@@ -2,55 +2,23 @@
 
 import { confirmAction, openDialog } from "../components/dialog.js";
 import { SearchBox } from "../components/fields.js";
-import { Icon } from "../components/icon.js";
 import { Ago, Button, Card } from "../components/layout.js";
+import { downloadObject, folderLink, keyText, objectName } from "../components/objects.js";
 import { usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table } from "../components/table.js";
-import { toast } from "../components/toasts.js";
-import { runTransfer } from "../components/transfers.js";
 import { UploadObjects } from "../dialogs/upload.js";
-import { path, send, withQuery } from "../lib/api.js";
+import { path, send } from "../lib/api.js";
 import { useFilter } from "../lib/filter.js";
-import { bytes, printable } from "../lib/format.js";
+import { bytes } from "../lib/format.js";
 import { html } from "../lib/html.js";
-import { BUFFERED_BYTES_MAX, canStreamToFile } from "../lib/images.js";
 import { isWritable } from "../lib/labels.js";
-import { folders, objectPath, prepareObjectDownload } from "../lib/objects.js";
-import { link } from "../lib/router.js";
+import { folders, objectPath } from "../lib/objects.js";
+import { RestoreFolderButton, versionTable } from "./bucket-versions.js";
 
 /** @import * as Api from "hedgerow-api" */
+/** @import { View } from "../components/objects.js" */
 /** @typedef {{ key: string, object?: Api.ObjectSummary }} Row A folder has no object. */
-
-/** @param {string} text a key, or a part of one */
-function keyText(text) {
-  return html`<bdi class="object-key">${printable(text)}</bdi>`;
-}
-
-/**
- * @param {string} bucket
- * @param {string} prefix
- */
-function folderLink(bucket, prefix) {
-  return withQuery(link("buckets", bucket), { prefix });
-}
-
-/**
- * @param {string} bucket
- * @param {Api.ObjectSummary} object
- */
-async function download(bucket, object) {
-  if (object.size_bytes > BUFFERED_BYTES_MAX && !canStreamToFile()) {
-    const limit = bytes(BUFFERED_BYTES_MAX);
-    return toast(`Above ${limit}, use an S3 client, or Chrome or Edge over HTTPS.`, "bad");
-  }
-  try {
-    const work = await prepareObjectDownload(bucket, object);
-    if (work) await runTransfer(`Download of ${printable(object.key)}`, object.size_bytes, work);
-  } catch (error) {
-    toast(/** @type {Error} */ (error).message, "bad");
-  }
-}
 
 /**
  * @param {Api.BucketDetails} bucket
@@ -59,7 +27,9 @@ async function download(bucket, object) {
 function actions(bucket, object) {
   const { name, versioning } = bucket;
   const outcome =
-    versioning === "enabled" ? "Its versions stay, for S3 clients." : "This cannot be undone.";
+    versioning === "enabled"
+      ? "Its versions stay, so it can be undeleted."
+      : "This cannot be undone.";
   const ask = () =>
     confirmAction({
       title: "Delete this object?",
@@ -72,7 +42,7 @@ function actions(bucket, object) {
     });
   return html`
     <${Button} kind="small" icon="drain" label="Download ${object.key}"
-      onClick=${() => download(name, object)} />
+      onClick=${() => downloadObject(name, object)} />
     ${
       isWritable(bucket) &&
       html`<${Button} kind="small danger" icon="trash" label="Delete ${object.key}"
@@ -87,17 +57,8 @@ function actions(bucket, object) {
  * @param {Row[]} rows
  */
 function objectTable(bucket, prefix, rows) {
-  const name = (/** @type {Row} */ { key, object }) => {
-    const text = keyText(key.slice(prefix.length));
-    // Some clients mark a folder with an empty object that has its name.
-    const own = key === prefix ? html`<span class="muted">This folder's marker</span>` : text;
-    return html`<div class="object-name">
-      <${Icon} name=${object ? "file" : "folder"} />
-      ${object ? own : html`<a href=${folderLink(bucket.name, key)}>${text}</a>`}
-    </div>`;
-  };
   return table("Objects", rows, ({ key }) => key, [
-    { title: "Name", cell: name },
+    { title: "Name", cell: (row) => objectName(bucket.name, { prefix }, row) },
     { title: "Size", cell: ({ object }) => bytes(object?.size_bytes) },
     { title: "Modified", cell: ({ object }) => html`<${Ago} time=${object?.modified_at} />` },
     { title: "Actions", kind: "actions", cell: ({ object }) => object && actions(bucket, object) },
@@ -106,28 +67,37 @@ function objectTable(bucket, prefix, rows) {
 
 /**
  * @param {string} bucket
- * @param {string} open the prefix that is shown
+ * @param {View} view
  */
-function breadcrumbs(bucket, open) {
+function breadcrumbs(bucket, view) {
+  const open = view.prefix;
   const crumb = (/** @type {{ name: string, prefix: string }} */ { name, prefix }) =>
-    html`<a key=${prefix} href=${folderLink(bucket, prefix)}
+    html`<a key=${prefix} href=${folderLink(bucket, { ...view, prefix })}
       aria-current=${prefix === open ? "page" : undefined}>${keyText(name)}</a>`;
   return html`<nav class="breadcrumbs" aria-label="Folders">
     ${[{ name: `${bucket}/`, prefix: "" }, ...folders(open)].map(crumb)}
   </nav>`;
 }
 
-/** @param {{ bucket: Api.BucketDetails, prefix: string }} props */
-export function Objects({ bucket, prefix }) {
+/** @param {{ bucket: Api.BucketDetails, prefix: string, versions: string }} props */
+export function Objects({ bucket, prefix, versions }) {
   const start = useFilter("start");
   const filter = { prefix: prefix + start.applied, delimiter: "/" };
-  const pages = usePages(path`/buckets/${bucket.name}/objects`, filter);
-  const { items = [], prefixes = [] } = /** @type {Partial<Api.ObjectList>} */ (pages.data ?? {});
-  /** @type {Row[]} */
+  const listed = versions ? "versions" : "objects";
+  const pages = usePages(path`/buckets/${bucket.name}/${listed}`, filter);
+  /** @type {{ items?: (Api.ObjectSummary & Api.ObjectVersion)[], prefixes?: string[] }} */
+  const { items = [], prefixes = [] } = pages.data ?? {};
   const rows = [
     ...prefixes.map((key) => ({ key })),
     ...items.map((object) => ({ key: object.key, object })),
   ];
+  const other = folderLink(bucket.name, { prefix, versions: versions ? "" : "on" });
+  const toggle =
+    (versions || bucket.versioning !== "off") &&
+    html`<a class="button" href=${other}>
+      ${versions ? "Hide versions" : "Show versions and deleted objects"}
+    </a>`;
+  const list = versions ? versionTable : objectTable;
   const upload =
     isWritable(bucket) &&
     html`<${Button} kind="primary" icon="upload"
@@ -136,13 +106,16 @@ export function Objects({ bucket, prefix }) {
     ? html`<${Empty} icon="search" title="No name begins with this" />`
     : html`<${Empty} icon="folder" title="No objects here" />`;
   return html`<${Card}>
-    ${breadcrumbs(bucket.name, prefix)}
+    ${breadcrumbs(bucket.name, { prefix, versions })}
     <div class="toolbar">
       <${SearchBox} label="Names that begin with" ...${start.field} />
-      <span class="total">${upload}</span>
+      ${toggle}
+      <span class="total">
+        ${versions ? html`<${RestoreFolderButton} bucket=${bucket} prefix=${prefix} />` : upload}
+      </span>
     </div>
     <${Loaded} resource=${pages}>
-      ${() => (rows.length > 0 ? objectTable(bucket, prefix, rows) : empty)}
+      ${() => (rows.length > 0 ? list(bucket, prefix, rows) : empty)}
     <//>
     ${pages.pager}
   <//>`;

@@ -81,7 +81,8 @@ function Tabs({ bucket }) {
 
 /** @param {{ bucket: Api.BucketDetails }} props */
 function Contents({ bucket }) {
-  const prefix = useStore(route).query.get("prefix") ?? "";
+  const { query } = useStore(route);
+  const [prefix, versions] = ["prefix", "versions"].map((name) => query.get(name) ?? "");
   if (bucket.mirror?.standby) {
     return html`<${Card}>
       <${Empty} icon="bucket" tone="info" title="A standby does not show its objects">
@@ -90,7 +91,8 @@ function Contents({ bucket }) {
     <//>`;
   }
   const objects = may("provision")
-    ? html`<${Objects} key=${prefix} bucket=${bucket} prefix=${prefix} />`
+    ? html`<${Objects} key="${versions} ${prefix}" bucket=${bucket} prefix=${prefix}
+        versions=${versions} />`
     : html`<${Card}><${Empty} icon="lock" title="Your role does not show objects" /><//>`;
   return html`${!prefix && html`<${Endpoints} bucket=${bucket} />`}${objects}`;
 }

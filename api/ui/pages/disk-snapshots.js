@@ -68,8 +68,9 @@ function title({ disk, name, description, scheduled, clones }) {
 }
 
 /** @param {Api.Snapshot} snapshot */
-function expiry({ holds, expires_at: time }) {
+function expiry({ holds, expires_at: time, kept_by: tiers }) {
   if (holds.length > 0) return twoLines(html`<${Badge} icon="lock">Held<//>`, holds.join(", "));
+  if (tiers.length > 0) return twoLines("Kept", tiers.join(", "));
   return time ? html`<${Ago} time=${time} />` : html`<span class="muted">Never</span>`;
 }
 

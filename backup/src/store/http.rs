@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hedgerow_env::Env;
 use hedgerow_http::client::{Connection, HttpClient, Transport};
 use http_body_util::Full;
+use hyper::http::response::Parts;
 use hyper::{Request, StatusCode};
 
 use crate::target::{Endpoint, authorities};
@@ -59,6 +60,16 @@ impl Client {
         request: Request<Full<Bytes>>,
         bytes_max: usize,
     ) -> Result<(StatusCode, Bytes), String> {
+        let (head, body) = self.respond(request, bytes_max).await?;
+        Ok((head.status, body))
+    }
+
+    /// The same with the response's headers.
+    pub(super) async fn respond(
+        &self,
+        request: Request<Full<Bytes>>,
+        bytes_max: usize,
+    ) -> Result<(Parts, Bytes), String> {
         let exchange = self.exchange(request, bytes_max);
         let late = |_| format!("no answer within {} s", REQUEST_TIMEOUT.as_secs());
         (self.env.timeout(REQUEST_TIMEOUT, exchange).await).map_err(late)?
@@ -68,14 +79,14 @@ impl Client {
         &self,
         request: Request<Full<Bytes>>,
         bytes_max: usize,
-    ) -> Result<(StatusCode, Bytes), String> {
+    ) -> Result<(Parts, Bytes), String> {
         let mut connection = self.connection().await?;
         let response = connection.send(request, bytes_max).await;
         let (head, body) = response.map_err(|error| error.to_string())?.into_parts();
         if body.len() <= bytes_max {
             self.idle().push(connection);
         }
-        Ok((head.status, body))
+        Ok((head, body))
     }
 
     async fn connection(&self) -> Result<Connection, String> {

@@ -17,6 +17,7 @@ use hedgerow_env::{BoxFuture, Env};
 pub use self::bearer::BearerClient;
 pub(crate) use self::memory::Memory;
 pub use self::s3::once::{S3Client, S3ClientError};
+pub(crate) use self::s3::{Answer, Read, S3, element, elements};
 use crate::target::Place;
 use crate::{Result, Target};
 

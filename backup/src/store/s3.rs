@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hedgerow_env::{Backoff, BoxFuture, Env};
 use http_body_util::Full;
-use hyper::{Method, Request, StatusCode};
+use hyper::{HeaderMap, Method, Request, StatusCode};
 use md5::{Digest as _, Md5};
 use quick_xml::escape::unescape;
 
@@ -38,7 +38,7 @@ const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// Files of one folder: that of a repository of 4 PiB.
 const LISTED_MAX: usize = 16 << 20;
 
-pub(super) struct S3 {
+pub(crate) struct S3 {
     env: Env,
     bucket: Bucket,
     client: Client,
@@ -50,12 +50,40 @@ struct Call {
     path: String,
     query: String,
     body: Bytes,
+    /// They are not signed.
+    headers: Vec<(&'static str, String)>,
     answer_bytes_max: usize,
+}
+
+/// A request that changes nothing, for any key and with any parameters.
+pub(crate) struct Read<'a> {
+    pub(crate) method: Method,
+    /// A whole key, or `None` for the bucket.
+    pub(crate) key: Option<&'a str>,
+    pub(crate) query: &'a [(&'a str, &'a str)],
+    pub(crate) headers: Vec<(&'static str, String)>,
+}
+
+/// An answer that a retry would not change.
+pub(crate) struct Answer {
+    pub(crate) status: StatusCode,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Bytes,
+}
+
+impl Answer {
+    pub(crate) fn has(&self, text: &str) -> bool {
+        String::from_utf8_lossy(&self.body).contains(text)
+    }
+
+    pub(crate) fn explained(&self) -> String {
+        explained(self.status, &error_code(&self.body))
+    }
 }
 
 /// The text of each element `name`. The answers that we read have neither attributes there nor
 /// nested elements of one name.
-fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
+pub(crate) fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let rests = xml.split(&open).skip(1);
     rests
@@ -63,7 +91,7 @@ fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
         .collect()
 }
 
-fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     elements(xml, name).first().copied()
 }
 
@@ -116,7 +144,7 @@ fn parse_listing(xml: &str, prefix: &str) -> Option<(Vec<Listed>, Option<String>
 }
 
 impl S3 {
-    pub(super) fn new(env: Env, bucket: Bucket) -> Self {
+    pub(crate) fn new(env: Env, bucket: Bucket) -> Self {
         let (endpoint, ca_pem) = (bucket.endpoint.clone(), bucket.access.ca_pem.clone());
         Self {
             client: Client::new(env.clone(), endpoint, ca_pem),
@@ -133,8 +161,26 @@ impl S3 {
             path: format!("/{}/{}{key}", self.bucket.name, self.bucket.prefix),
             query: String::new(),
             body: Bytes::new(),
+            headers: Vec::new(),
             answer_bytes_max: ANSWER_BYTES_MAX,
         }
+    }
+
+    pub(crate) const fn bucket(&self) -> &Bucket {
+        &self.bucket
+    }
+
+    pub(crate) async fn read(&self, read: &Read<'_>) -> Result<Answer> {
+        let (mut query, key) = (read.query.to_vec(), read.key.map(signature::path));
+        query.sort_unstable();
+        let call = Call {
+            path: format!("/{}{}", self.bucket.name, key.unwrap_or_default()),
+            query: signature::query(&query),
+            headers: read.headers.clone(),
+            answer_bytes_max: 4 * ANSWER_BYTES_MAX,
+            ..self.call(read.method.clone(), "")
+        };
+        self.answer(&call).await
     }
 
     fn failure(&self, call: &Call, cause: &str) -> BackupError {
@@ -165,7 +211,11 @@ impl S3 {
             // A bucket with Object Lock demands a checksum, and not every service knows the newer ones.
             request = request.header("content-md5", STANDARD.encode(Md5::digest(&call.body)));
         }
-        for (name, value) in signed.headers(&self.bucket.access) {
+        for (name, value) in signed
+            .headers(&self.bucket.access)
+            .into_iter()
+            .chain(call.headers.clone())
+        {
             request = request.header(name, value);
         }
         let request = request.body(Full::new(call.body.clone()));
@@ -174,27 +224,37 @@ impl S3 {
 
     /// The body of the answer; `None` if there is no such key. Every call is idempotent.
     async fn send(&self, call: &Call) -> Result<Option<Bytes>> {
+        let answer = self.answer(call).await?;
+        let is_absent = || error_code(&answer.body) == "NoSuchKey" || call.method == Method::HEAD;
+        match answer.status {
+            status if status.is_success() => Ok(Some(answer.body)),
+            StatusCode::NOT_FOUND if is_absent() && call.method != Method::PUT => Ok(None),
+            _ => Err(self.failure(call, &answer.explained())),
+        }
+    }
+
+    /// Retries while the service or the network fails in a way that may pass.
+    async fn answer(&self, call: &Call) -> Result<Answer> {
         let (began, mut backoff) = (self.env.now(), Backoff::new(BACKOFF_FIRST, BACKOFF_MAX));
         loop {
             let request = self.request(call)?;
-            let cause = match self.client.send(request, call.answer_bytes_max).await {
-                Ok((status, body)) if status.is_success() => {
-                    self.has_answered.store(true, Ordering::Relaxed);
-                    return Ok(Some(body));
-                }
-                Ok((status, body)) => {
-                    let code = error_code(&body);
-                    if !code.is_empty() || status == StatusCode::TOO_MANY_REQUESTS {
+            let cause = match self.client.respond(request, call.answer_bytes_max).await {
+                Ok((head, body)) => {
+                    let (status, headers) = (head.status, head.headers);
+                    let code = (!status.is_success()).then(|| error_code(&body));
+                    if code.as_deref() != Some("") || status == StatusCode::TOO_MANY_REQUESTS {
                         self.has_answered.store(true, Ordering::Relaxed);
                     }
-                    let is_absent = code == "NoSuchKey" || call.method == Method::HEAD;
-                    if status == StatusCode::NOT_FOUND && is_absent && call.method != Method::PUT {
-                        return Ok(None);
+                    match code.filter(|code| is_transient(status, code)) {
+                        Some(code) => explained(status, &code),
+                        None => {
+                            return Ok(Answer {
+                                status,
+                                headers,
+                                body,
+                            });
+                        }
                     }
-                    if !is_transient(status, &code) {
-                        return Err(self.failure(call, &explained(status, &code)));
-                    }
-                    explained(status, &code)
                 }
                 Err(cause) => cause,
             };

@@ -33,6 +33,12 @@ pub(super) fn query(pairs: &[(&str, &str)]) -> String {
     pairs.iter().map(pair).collect::<Vec<_>>().join("&")
 }
 
+/// A slash and `key`, as a path has them.
+pub(super) fn path(key: &str) -> String {
+    let name = |name| format!("/{}", utf8_percent_encode(name, ENCODED));
+    key.split('/').map(name).collect()
+}
+
 fn mac(key: &[u8], text: &str) -> Vec<u8> {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     hmac::sign(&key, text.as_bytes()).as_ref().to_vec()

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
-use hedgerow_admin::{BackupSchedule, ScheduledBackup};
+use hedgerow_admin::{AdminError, BackupSchedule, ErrorCode, ScheduledBackup};
 use hedgerow_protocol::BackupSubject;
 use serde_json::{Value, json};
 
 use super::ContentFlags;
 use crate::client::Session;
+use crate::keep_flags::TierFlags;
 use crate::out::say;
 use crate::render::{self, Column};
 use crate::{confirm, duration};
@@ -21,7 +22,13 @@ pub(crate) enum ScheduleCommand {
     /// List the schedules, and each disk's last good backup
     List,
     /// Remove a schedule. Its backups stay, and a later schedule does not expire them
-    Remove(Subject),
+    Remove {
+        #[command(flatten)]
+        subject: Subject,
+        /// Of a disk's two schedules, only the one with this target
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["class", "metadata"])]
+        target: Option<String>,
+    },
 }
 
 /// What a schedule is of.
@@ -49,7 +56,7 @@ impl From<Subject> for BackupSubject {
 
 /// `hedgerow backup schedule set`
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("keep").required(true).multiple(true)))]
+#[command(group(ArgGroup::new("keep").required(true).multiple(true).args(TierFlags::IDS)))]
 pub(crate) struct SetSchedule {
     #[command(flatten)]
     subject: Subject,
@@ -70,8 +77,13 @@ pub(crate) struct SetSchedule {
     #[arg(long, value_name = "TIME", group = "keep", value_parser = duration::parse_retention)]
     keep_within: Option<Duration>,
     #[command(flatten)]
+    tiers: TierFlags,
+    /// Add a second schedule with this target to the disk, and leave its present schedule
+    #[arg(long, conflicts_with_all = ["class", "metadata"])]
+    add: bool,
+    #[command(flatten)]
     flags: ContentFlags,
-    /// Only say what it would replace, and which backups would expire
+    /// Only say what it would replace, which backups would expire, and why each other stays
     #[arg(long)]
     dry_run: bool,
     /// Do not ask, although backups will expire
@@ -100,9 +112,8 @@ pub(super) async fn run(session: &Session, command: ScheduleCommand) -> anyhow::
                 .await?;
             (json!({ "schedules": all }), table(&all))
         }
-        ScheduleCommand::Remove(subject) => {
-            let removing = client.set_backup_schedule(subject.into(), None);
-            session.wait("removing the schedule", removing).await?;
+        ScheduleCommand::Remove { subject, target } => {
+            remove(session, subject.into(), target.as_deref()).await?;
             (json!({}), "done".to_owned())
         }
     };
@@ -113,6 +124,68 @@ pub(super) async fn run(session: &Session, command: ScheduleCommand) -> anyhow::
     Ok(())
 }
 
+/// The one or two jobs of a disk; none for another subject.
+async fn jobs(session: &Session, subject: &BackupSubject) -> anyhow::Result<Vec<ScheduledBackup>> {
+    let BackupSubject::Disk(name) = subject else {
+        return Ok(Vec::new());
+    };
+    let listing = session.client.scheduled_backups(Some(name));
+    Ok(session.wait("listing the schedules", listing).await?)
+}
+
+async fn remove(session: &Session, of: BackupSubject, target: Option<&str>) -> anyhow::Result<()> {
+    let jobs = jobs(session, &of).await?.into_iter();
+    let chosen = jobs.filter(|job| target.is_none_or(|name| name == job.schedule.target));
+    let mut subjects = Vec::from_iter(chosen.filter_map(|job| job.subject()));
+    match target {
+        None if subjects.len() > 1 => {
+            let text = format!("{of} has two backup schedules: say which with --target");
+            anyhow::bail!(AdminError::new(ErrorCode::Invalid, text));
+        }
+        _ if !subjects.is_empty() => {}
+        Some(name) => {
+            let text = format!("{of} has no backup schedule of its own with the target {name}");
+            anyhow::bail!(AdminError::new(ErrorCode::NotFound, text));
+        }
+        None => subjects.push(of),
+    }
+    for subject in subjects {
+        let removing = session.client.set_backup_schedule(subject, None);
+        session.wait("removing the schedule", removing).await?;
+    }
+    Ok(())
+}
+
+/// Which schedule of `subject` is meant: the one that has `target`, or else the first or only one,
+/// unless the command `adds` one.
+fn choose(
+    subject: BackupSubject,
+    jobs: &[ScheduledBackup],
+    (target, adds): (&str, bool),
+) -> Result<BackupSubject, AdminError> {
+    let BackupSubject::Disk(name) = &subject else {
+        return Ok(subject);
+    };
+    let second = BackupSubject::Second(name.clone());
+    match (jobs.iter().find(|job| job.schedule.target == target), jobs) {
+        (Some(same), _) if same.second => Ok(second),
+        (Some(_), _) if adds => Err(AdminError::new(
+            ErrorCode::Exists,
+            format!("{name} is backed up to {target} already: leave --add out to change that"),
+        )),
+        (None, [only]) if adds != only.second => Ok(second),
+        (None, [one, other]) => Err(AdminError::new(
+            ErrorCode::Invalid,
+            format!(
+                "{name} is backed up to {} and {}, and a disk has at most two targets: remove one \
+                 with `hedgerow backup schedule remove {name} --target NAME`",
+                one.schedule.target, other.schedule.target
+            ),
+        )),
+        _ => Ok(subject),
+    }
+}
+
 /// Returns its result as JSON and as text.
 async fn set(session: &Session, set: SetSchedule) -> anyhow::Result<(Value, String)> {
     let mut schedule = BackupSchedule::default();
@@ -120,7 +193,10 @@ async fn set(session: &Session, set: SetSchedule) -> anyhow::Result<(Value, Stri
     (schedule.every_seconds, schedule.at_seconds) = (set.every.as_secs(), set.at);
     schedule.keep_within_seconds = set.keep_within.map(|time| time.as_secs());
     (schedule.encrypt, schedule.skip_lost) = (set.flags.encrypt, set.flags.skip_lost);
+    schedule.keep_tiers = set.tiers.tiers();
     let (client, subject) = (&session.client, BackupSubject::from(set.subject));
+    let present = jobs(session, &subject).await?;
+    let subject = choose(subject, &present, (&schedule.target, set.add))?;
     let previewing = client.preview_backup_schedule(subject.clone(), &schedule);
     let preview = session.wait("reading the target", previewing).await?;
     let mut warnings = preview.warnings.clone();
@@ -141,6 +217,9 @@ async fn set(session: &Session, set: SetSchedule) -> anyhow::Result<(Value, Stri
     }
     let verb = if set.dry_run { "would be" } else { "is" };
     let mut lines = vec![format!("{subject} {verb} backed up {}", schedule.summary())];
+    if set.dry_run {
+        lines.extend(super::text::plan(&preview.expiring, &preview.kept));
+    }
     lines.extend(preview.notes.iter().cloned());
     let mut text = Vec::from_iter(lines.iter().map(|line| render::printable(line))).join("\n");
     if !asks {
@@ -172,14 +251,12 @@ pub(crate) fn fields(backup: &ScheduledBackup) -> String {
     format!("\n{}", render::fields(fields))
 }
 
-/// The scheduled backups of a disk; `None` without any, and if the caller may not see them.
-pub(crate) async fn of_disk(session: &Session, name: &str) -> Option<ScheduledBackup> {
-    session
-        .client
-        .scheduled_backups(Some(name))
-        .await
-        .ok()?
-        .pop()
+/// The scheduled backups of a disk, by its first and its second schedule. `None` without any, and
+/// if the caller may not see them.
+pub(crate) async fn of_disk(session: &Session, name: &str) -> [Option<ScheduledBackup>; 2] {
+    let listed = session.client.scheduled_backups(Some(name)).await;
+    let mut jobs = listed.unwrap_or_default().into_iter();
+    [jobs.next(), jobs.next()]
 }
 
 fn label(backup: &ScheduledBackup) -> String {

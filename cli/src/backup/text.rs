@@ -1,5 +1,6 @@
 //! Backups and verdicts as text for people.
 
+use hedgerow_admin::KeptBackup;
 use hedgerow_backup::{Backup, RestoredBackup, Verification};
 use hedgerow_env::ByteCount;
 
@@ -72,4 +73,17 @@ pub(super) fn restored(restored: &RestoredBackup) -> String {
     let lines = lines.chain(disk.urls.iter().cloned());
     let lines: Vec<String> = lines.map(|line| printable(&line)).collect();
     lines.join("\n")
+}
+
+/// What a dry run has found, by disk and time.
+pub(super) fn plan(deleted: &[String], kept: &[KeptBackup]) -> Vec<String> {
+    let deleted = deleted.iter().map(|id| (id, format!("delete  {id}")));
+    let kept = (kept.iter()).map(|it| {
+        (
+            &it.id,
+            format!("keep    {}  {}", it.id, it.reasons.join(", ")),
+        )
+    });
+    let lines = std::collections::BTreeMap::from_iter(deleted.chain(kept));
+    lines.values().map(|line| printable(line)).collect()
 }

@@ -13,7 +13,11 @@ const COMMANDS: [&str; 6] = [
 ];
 
 /// Flags that have no row, since they are no setting or another way to give one.
-const WITHOUT_ROW: [&str; 15] = [
+const WITHOUT_ROW: [&str; 19] = [
+    "--keep-hourly",
+    "--keep-weekly",
+    "--keep-monthly",
+    "--keep-yearly",
     "--purge",
     "--keep-access",
     "--drop-access",

@@ -15,7 +15,8 @@ use hedgerow_env::ByteCount;
 use hedgerow_protocol::{DamagedBytes, Encryption};
 use serde_json::json;
 
-use super::image_target::ImageTarget;
+use super::image_encoder::{self, ImageFormat};
+use super::image_target::{ImageTarget, cannot_write, on_target};
 use crate::client::Session;
 use crate::out::{EXIT_PIPE, say};
 use crate::snapshot::{self, Source};
@@ -34,7 +35,8 @@ pub(crate) struct ExportDisk {
     /// The disk as it is now, or one of its snapshots
     #[arg(value_name = "NAME[@SNAPSHOT]")]
     source: Source,
-    /// Where the raw image goes: the file to create, a block device, or `-` for standard output
+    /// Where the image goes: the file to create or, for a raw image, a block device or `-` for
+    /// standard output
     file: PathBuf,
     /// Overwrite the file or the block device
     #[arg(long)]
@@ -42,6 +44,9 @@ pub(crate) struct ExportDisk {
     /// Write a raw image even if the file's name ends like another format, such as .qcow2 or .gz
     #[arg(long)]
     raw: bool,
+    /// The image's format. All but raw need qemu-img [default: by the file's name, or raw]
+    #[arg(long, value_enum, conflicts_with = "raw")]
+    format: Option<ImageFormat>,
     /// Write zeros for data that is lost or corrupt beyond repair, instead of failing
     #[arg(long)]
     skip_lost: bool,
@@ -55,21 +60,35 @@ pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Resul
         },
         path,
     ) = (&options.source, options.file.as_path());
-    check_name(path, options.raw)?;
+    let format = format_of(
+        path,
+        options.format.or(options.raw.then_some(ImageFormat::Raw)),
+    )?;
     let found = super::find(session, disk).await?;
     let what = "exported as an image";
     session.client.refuse_bucket(&found, what).await?;
     session.client.refuse_share(&found, what).await?;
     let target = ImageTarget::open(path, options.force).with_context(|| cannot_write(path))?;
+    let temporary_file = target.temporary();
+    anyhow::ensure!(
+        format == ImageFormat::Raw || temporary_file.is_some(),
+        "only a raw image can go to a device or a pipe"
+    );
     let mut warnings = Vec::from_iter((found.policy.encryption != Encryption::None).then(|| {
         format!(
             "{disk} is encrypted, but its image is plaintext; `hedgerow backup` keeps it encrypted"
         )
     }));
+    let block_size = found.policy.block_size;
+    warnings.extend((format != ImageFormat::Raw && block_size != 512).then(|| {
+        format!(
+            "{disk} has blocks of {block_size} bytes, which the image does not record: a guest \
+             finds its partitions only if it is given that size"
+        )
+    }));
     if !warnings.is_empty() && !session.options.json {
         eprintln!("{}", render::warnings(&warnings).trim_start());
     }
-    let temporary_file = target.temporary();
     process::catch_stop_signals();
     let snapshot = match name {
         Some(name) => snapshot::find(session, disk, name).await?,
@@ -78,8 +97,8 @@ pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Resul
             session.wait("taking a snapshot", taking).await?
         }
     };
-    let skips = options.skip_lost;
-    let copying = export(session, (&snapshot, skips), (target, path), &mut warnings);
+    let (source, to) = ((&snapshot, options.skip_lost), (target, path, format));
+    let copying = export(session, source, to, &mut warnings);
     let copied = process::unless_stopped(copying).await;
     if let Some(file) = temporary_file.filter(|_| copied.is_err()) {
         // After Ctrl-C the process may end before the thread that holds the target drops it.
@@ -95,10 +114,26 @@ pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Resul
     {
         std::process::exit(EXIT_PIPE);
     }
-    let (data_bytes, size_bytes) = (copied?, snapshot.size_bytes);
+    report(
+        session,
+        &options,
+        (copied?, snapshot.size_bytes, format),
+        &warnings,
+    );
+    Ok(())
+}
+
+fn report(
+    session: &Session,
+    options: &ExportDisk,
+    (data_bytes, size_bytes, format): (u64, u64, ImageFormat),
+    warnings: &[String],
+) {
+    let (disk, name) = (&options.source.disk, &options.source.snapshot);
+    let path = options.file.as_path();
     let summary = match session.options.json {
         true => render::json(&json!({
-            "disk": disk, "snapshot": name, "file": path.to_string_lossy(),
+            "disk": disk, "snapshot": name, "file": path.to_string_lossy(), "format": format.name(),
             "size_bytes": size_bytes, "data_bytes": data_bytes, "warnings": warnings,
         })),
         false => {
@@ -111,35 +146,43 @@ pub(super) async fn run(session: &Session, options: ExportDisk) -> anyhow::Resul
         true => say!("{summary}"),
         false => eprintln!("{summary}"),
     }
-    Ok(())
 }
 
-/// Refuses a name that promises another format than the raw image, unless that `is_meant`.
-fn check_name(path: &Path, is_meant: bool) -> anyhow::Result<()> {
+/// The `chosen` format, or that of the name. Refuses a name that promises a format which it lacks.
+fn format_of(path: &Path, chosen: Option<ImageFormat>) -> anyhow::Result<ImageFormat> {
+    if let Some(format) = chosen.or_else(|| ImageFormat::of_name(path)) {
+        return Ok(format);
+    }
     let ending = path.extension().unwrap_or_default().to_string_lossy();
-    let is_other = (OTHER_FORMATS.split(' ')).any(|other| other.eq_ignore_ascii_case(&ending));
     anyhow::ensure!(
-        is_meant || !is_other,
-        "an export is a raw image, not a .{ending} file: export to a .raw file, and convert or \
-         compress that. --raw writes the raw image to {} anyway",
+        !(OTHER_FORMATS.split(' ')).any(|other| other.eq_ignore_ascii_case(&ending)),
+        "an export is a raw, qcow2, VMDK or VHDX image, not a .{ending} file: export to one of \
+         those, and convert or compress that. --raw writes the raw image to {} anyway",
         path.display()
     );
-    Ok(())
+    Ok(ImageFormat::Raw)
 }
 
 /// Returns how many bytes are not zeros. What it `skips` gets a warning.
 async fn export(
     session: &Session,
     (snapshot, skips): (&Snapshot, bool),
-    (target, path): (ImageTarget, &Path),
+    (target, path, format): (ImageTarget, &Path, ImageFormat),
     warnings: &mut Vec<String>,
 ) -> anyhow::Result<u64> {
     let lost = match skips {
         true => Some(lost_ranges(session, snapshot, warnings).await?),
         false => None,
     };
-    let copying = copy(session, (snapshot, lost.as_deref()), target, path);
-    let (data_bytes, corrupt_bytes) = copying.await?;
+    let (data_bytes, corrupt_bytes) = match target.temporary() {
+        Some(file) if format != ImageFormat::Raw => {
+            let counts =
+                image_encoder::encode(session, (snapshot, lost), format, (&file, path)).await?;
+            on_target(session, (target, path), |it| it.finish().map(|()| 0)).await?;
+            counts
+        }
+        _ => copy(session, (snapshot, lost.as_deref()), target, path).await?,
+    };
     warn_of_zeros(session, (corrupt_bytes, "corrupt"), warnings);
     Ok(data_bytes)
 }
@@ -166,24 +209,6 @@ fn warn_of_zeros(session: &Session, (bytes, state): (u64, &str), warnings: &mut 
             crate::confirm::warn(&warnings[warnings.len() - 1..]);
         }
     }
-}
-
-fn cannot_write(path: &Path) -> String {
-    match path == Path::new("-") {
-        true => "cannot write to standard output".into(),
-        false => format!("cannot write {}", path.display()),
-    }
-}
-
-/// Runs `job` on the target, away from the async threads.
-async fn on_target(
-    session: &Session,
-    (mut target, path): (ImageTarget, &Path),
-    job: impl FnOnce(&mut ImageTarget) -> io::Result<u64> + Send + 'static,
-) -> anyhow::Result<(ImageTarget, u64)> {
-    let work = move || job(&mut target).map(|number| (target, number));
-    let result = session.env.blocking("export", work).await;
-    result.with_context(|| cannot_write(path))
 }
 
 /// Returns how many bytes are not zeros, and how many were corrupt. Without `lost` it skips nothing.
@@ -251,11 +276,13 @@ mod tests {
 
     #[test]
     fn a_name_that_promises_another_format_needs_raw() {
-        for name in ["out.qcow2", "vm/OUT.VMDK", "db.raw.zst", "db.tar", "db.ova"] {
-            let refusal = check_name(Path::new(name), false).unwrap_err();
+        for name in ["out.vhd", "vm/OUT.VDI", "db.raw.zst", "db.tar", "db.ova"] {
+            let refusal = format_of(Path::new(name), None).unwrap_err();
             assert!(refusal.to_string().contains("--raw"), "{refusal}");
-            check_name(Path::new(name), true).unwrap();
+            format_of(Path::new(name), Some(ImageFormat::Raw)).unwrap();
         }
+        let named = format_of(Path::new("vm/OUT.VMDK"), None);
+        assert_eq!(named.unwrap(), ImageFormat::Vmdk);
         for name in [
             "db.raw",
             "db.img",
@@ -265,7 +292,7 @@ mod tests {
             "a.qcow2/db",
             "db.qcow2.raw",
         ] {
-            check_name(Path::new(name), false).unwrap();
+            assert_eq!(format_of(Path::new(name), None).unwrap(), ImageFormat::Raw);
         }
     }
 }

@@ -13,12 +13,14 @@ use anyhow::{Context as _, bail, ensure};
 use hedgerow_admin::Extent;
 use tempfile::TempPath;
 
+use crate::client::Session;
+
 /// Holes are written to a device or a pipe in pieces of this size.
 const ZERO_BYTES: usize = 1 << 20;
 const EXISTS: &str = "it exists: add --force to overwrite it";
 
 /// Where an image goes.
-pub(super) struct ImageTarget {
+pub(crate) struct ImageTarget {
     file: File,
     kind: Kind,
     /// Where the next byte goes, in a device or a pipe.
@@ -58,7 +60,7 @@ impl Rename {
 
 impl ImageTarget {
     /// `-` is standard output. A file or a block device that exists needs `force`.
-    pub(super) fn open(path: &Path, force: bool) -> anyhow::Result<Self> {
+    pub(crate) fn open(path: &Path, force: bool) -> anyhow::Result<Self> {
         if path == Path::new("-") {
             let stdout = io::stdout();
             ensure!(
@@ -119,7 +121,7 @@ impl ImageTarget {
     }
 
     /// The file to remove if the export is abandoned during a write.
-    pub(super) fn temporary(&self) -> Option<PathBuf> {
+    pub(crate) fn temporary(&self) -> Option<PathBuf> {
         match &self.kind {
             Kind::File(rename) => Some(rename.temporary.to_path_buf()),
             Kind::BlockDevice | Kind::Stream => None,
@@ -127,7 +129,7 @@ impl ImageTarget {
     }
 
     /// Fails if an image of this size does not fit.
-    pub(super) fn begin(&mut self, size_bytes: u64) -> io::Result<()> {
+    pub(crate) fn begin(&mut self, size_bytes: u64) -> io::Result<()> {
         match self.kind {
             Kind::File(_) => self.file.set_len(size_bytes),
             Kind::BlockDevice => match self.file.seek(io::SeekFrom::End(0))? {
@@ -142,7 +144,7 @@ impl ImageTarget {
 
     /// Writes up to `limit` bytes of the hole before `offset`, and returns how far the image is
     /// complete. A file gets a real hole at once.
-    pub(super) fn fill(&mut self, offset: u64, limit: u64) -> io::Result<u64> {
+    pub(crate) fn fill(&mut self, offset: u64, limit: u64) -> io::Result<u64> {
         if let Kind::File(_) = self.kind {
             return Ok(offset);
         }
@@ -157,7 +159,7 @@ impl ImageTarget {
     }
 
     /// Writes the extent up to which the image is complete. Returns how much of it is not zeros.
-    pub(super) fn write(&mut self, extent: &Extent) -> io::Result<u64> {
+    pub(crate) fn write(&mut self, extent: &Extent) -> io::Result<u64> {
         let runs = extent.without_zeros(0);
         if let Kind::File(_) = self.kind {
             for run in &runs {
@@ -175,13 +177,31 @@ impl ImageTarget {
     }
 
     /// Makes the image durable, and gives a file its name.
-    pub(super) fn finish(&mut self) -> io::Result<()> {
+    pub(crate) fn finish(&mut self) -> io::Result<()> {
         match &self.kind {
             Kind::File(rename) => self.file.sync_all().and_then(|()| rename.finish()),
             Kind::BlockDevice => self.file.sync_all(),
             Kind::Stream => Ok(()),
         }
     }
+}
+
+pub(crate) fn cannot_write(path: &Path) -> String {
+    match path == Path::new("-") {
+        true => "cannot write to standard output".into(),
+        false => format!("cannot write {}", path.display()),
+    }
+}
+
+/// Runs `job` on the target, away from the async threads.
+pub(crate) async fn on_target(
+    session: &Session,
+    (mut target, path): (ImageTarget, &Path),
+    job: impl FnOnce(&mut ImageTarget) -> io::Result<u64> + Send + 'static,
+) -> anyhow::Result<(ImageTarget, u64)> {
+    let work = move || job(&mut target).map(|number| (target, number));
+    let result = session.env.blocking("export", work).await;
+    result.with_context(|| cannot_write(path))
 }
 
 #[cfg(test)]

@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use hedgerow_admin::{AdminError, DiskDetails, ErrorCode, SnapshotSchedule};
+use hedgerow_admin::{AdminError, DiskDetails, ErrorCode, RetentionTiers, SnapshotSchedule};
 use hedgerow_protocol::Schedule;
 
 use crate::client::Session;
-use crate::duration;
+use crate::keep_flags::TierFlags;
+use crate::{confirm, duration, render};
 
 const DAY_SECONDS: u64 = 86_400;
 
@@ -26,6 +27,7 @@ fn backup(text: &str) -> Result<Backup, String> {
         Ok(keep_seconds @ DAY_SECONDS..) => Ok(Backup(Some(SnapshotSchedule {
             every_seconds: DAY_SECONDS,
             keep_seconds,
+            keep_tiers: RetentionTiers::default(),
         }))),
         _ => Err("use 2w, 1mo, 2mo, 6mo, another time of at least 1d, or `none`".into()),
     }
@@ -45,14 +47,22 @@ pub(super) struct ScheduleFlags {
     /// Keep each scheduled snapshot this long, such as 30d. The newest is always kept
     #[arg(long, value_name = "TIME", value_parser = duration::parse_retention)]
     snapshot_keep: Option<Duration>,
+    #[command(flatten)]
+    tiers: TierFlags,
 }
 
 impl ScheduleFlags {
     /// The ids of the flags, for a group of a command.
-    pub(super) const IDS: [&str; 3] = ["backup", "snapshot_every", "snapshot_keep"];
+    pub(super) fn ids() -> impl Iterator<Item = &'static str> {
+        let own = ["backup", "snapshot_every", "snapshot_keep"];
+        own.into_iter().chain(TierFlags::IDS)
+    }
 
     pub(super) fn is_given(&self) -> bool {
-        self.backup.is_some() || self.snapshot_every.is_some() || self.snapshot_keep.is_some()
+        self.backup.is_some()
+            || self.snapshot_every.is_some()
+            || self.snapshot_keep.is_some()
+            || self.tiers.is_given()
     }
 
     /// The schedule that a disk with `present` is to have.
@@ -60,21 +70,30 @@ impl ScheduleFlags {
         &self,
         present: Option<SnapshotSchedule>,
     ) -> Result<Option<SnapshotSchedule>, String> {
-        if let Some(Backup(schedule)) = self.backup {
-            return Ok(schedule);
-        } else if !self.is_given() {
+        let present = self.backup.map_or(present, |backup| backup.0);
+        if self.snapshot_every.or(self.snapshot_keep).is_none() && !self.tiers.is_given() {
             return Ok(present);
         }
+        let keep_tiers =
+            (self.tiers).applied_to(present.map(|it| it.keep_tiers).unwrap_or_default());
         let seconds = |given: Option<Duration>| given.map(|time| time.as_secs());
         let every = seconds(self.snapshot_every).or(present.map(|old| old.every_seconds));
         let keep = seconds(self.snapshot_keep).or(present.map(|old| old.keep_seconds));
-        let (every_seconds, keep_seconds) = (every.zip(keep))
-            .ok_or("a new schedule needs both --snapshot-every and --snapshot-keep")?;
+        // With tiers, a time to keep is optional: the least there is stands for none.
+        let keep = match self.snapshot_keep.is_none() && !keep_tiers.is_empty() {
+            true => keep.max(every),
+            false => keep,
+        };
+        let (every_seconds, keep_seconds) = every.zip(keep).ok_or(
+            "a new schedule needs both --snapshot-every and --snapshot-keep, or the first and a \
+             flag such as --keep-daily",
+        )?;
         let schedule = SnapshotSchedule {
             every_seconds,
             keep_seconds,
+            keep_tiers,
         };
-        Schedule::from(schedule).check()?;
+        schedule.check()?;
         Ok(Some(schedule))
     }
 
@@ -105,7 +124,8 @@ pub(super) async fn set(
     result.map_err(|error| {
         let flags = schedule.map_or("--backup none".into(), |schedule| {
             let (every, keep) = times(schedule);
-            format!("--snapshot-every {every} --snapshot-keep {keep}")
+            let tiers = String::from_iter(schedule.keep_tiers.flags().map(|it| format!(" {it}")));
+            format!("--snapshot-every {every} --snapshot-keep {keep}{tiers}")
         });
         let name = &disk.disk.name;
         let command = session
@@ -125,10 +145,42 @@ fn times(schedule: SnapshotSchedule) -> (String, String) {
 
 /// Such as `every 1d, kept for 14d`, or `none`.
 pub(super) fn text(schedule: Option<SnapshotSchedule>) -> String {
-    match schedule.map(times) {
-        Some((every, keep)) => format!("every {every}, kept for {keep}"),
-        None => "none".into(),
+    schedule.map_or("none".into(), |schedule| {
+        let (every, keep) = times(schedule);
+        let tiers = String::from_iter(schedule.keep_tiers.phrases().map(|it| format!(", {it}")));
+        format!("every {every}, kept for {keep}{tiers}")
+    })
+}
+
+/// Asks a terminal before lower tiers let snapshots of `disk` expire, and warns anybody else.
+pub(super) async fn confirm_lower_tiers(
+    session: &Session,
+    disk: &DiskDetails,
+    schedule: Option<SnapshotSchedule>,
+    is_confirmed: bool,
+) -> anyhow::Result<()> {
+    let tiers_of = |it: Option<SnapshotSchedule>| it.map(|it| it.keep_tiers).unwrap_or_default();
+    let (name, tiers) = (&disk.disk.name, tiers_of(schedule));
+    if tiers == tiers_of(disk.schedule) {
+        return Ok(());
     }
+    let listing = session.client.list_snapshots(name, false);
+    let snapshots = session.wait("listing snapshots", listing).await?;
+    let released = crate::snapshot::released_by(&snapshots, tiers);
+    let (Some(oldest), count) = (released.first(), released.len() as u64) else {
+        return Ok(());
+    };
+    let count = render::count(count, "snapshot");
+    let text = format!("{count} from {oldest} on will expire after the next one");
+    if tiers.is_empty() {
+        let stay = format!("tiers have kept {count} from {oldest} on: only you delete those now");
+        confirm::warn(&[stay]);
+    } else if is_confirmed || !confirm::is_interactive() {
+        confirm::warn(&[text]);
+    } else {
+        confirm::ask(&format!("{text}."), &format!("Keep fewer of {name}?"))?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -167,6 +219,17 @@ mod tests {
             (&["--backup 1mo", "--backup none"], "none"),
             (
                 &[
+                    "--snapshot-every 1h --keep-daily 7",
+                    "--keep-yearly unlimited",
+                ],
+                "every 1h, kept for 1h, 7 daily, unlimited yearly",
+            ),
+            (
+                &["--backup 2w --keep-monthly 12"],
+                "every 1d, kept for 14d, 12 monthly",
+            ),
+            (
+                &[
                     "--snapshot-every 1m --snapshot-keep 6min",
                     "--snapshot-every 2m",
                 ],
@@ -183,6 +246,7 @@ mod tests {
             ("--backup 2m", "2mo"),
             ("--snapshot-every 1m --snapshot-keep 6m", "6mo for months"),
             ("--snapshot-every 1h", "needs both"),
+            ("--snapshot-every 1h --keep-hourly unlimited", "at most"),
             (
                 "--snapshot-every 1d --snapshot-keep 1h",
                 "at least one interval",

@@ -16,7 +16,7 @@ use crate::trash::{self, PurgeFlag};
 #[derive(Args, Debug)]
 #[command(group(
     ArgGroup::new("setting").required(true).multiple(true).args(AccessFlags::IDS).args(QosFlags::IDS)
-        .args(ScheduleFlags::IDS).args(PolicyFlags::IDS).arg("drop_access")
+        .args(ScheduleFlags::ids()).args(PolicyFlags::IDS).arg("drop_access")
 ))]
 #[command(override_usage = "hedgerow disk set <NAME> <OPTION>...")]
 #[command(mut_args(PolicyFlags::for_set))]
@@ -138,6 +138,7 @@ pub(super) async fn run(session: &Session, options: SetDisk) -> anyhow::Result<(
         crate::confirm::require(&consequence, &format!("Use {name} as it is?"))?;
     }
     let schedule = flags.checked(before.schedule)?;
+    schedule::confirm_lower_tiers(session, &before, schedule, is_confirmed).await?;
     let after = if flags.is_given() && change == DiskChange::default() && clustered.is_none() {
         schedule::set(session, before.clone(), schedule, None).await?
     } else {

@@ -67,6 +67,8 @@ pub(super) async fn preview(
         sum.foreign_count += forecast.foreign_count;
         sum.expiring.extend(forecast.expiring);
         sum.expiring.truncate(EXPIRING_MAX);
+        sum.kept.extend(forecast.kept);
+        sum.kept.truncate(EXPIRING_MAX);
     }
     Ok(sum)
 }
@@ -124,7 +126,8 @@ fn keep_flags(schedule: &BackupSchedule) -> String {
             duration::text(it.max(1).saturating_mul(1000))
         )
     });
-    Vec::from_iter(last.into_iter().chain(within)).join(" ")
+    let flags = last.into_iter().chain(within);
+    Vec::from_iter(flags.chain(schedule.keep_tiers.flags())).join(" ")
 }
 
 fn pause_finding(job: &ScheduledBackup) -> Finding {

@@ -7,7 +7,11 @@ use crate::render::Column::{Left, Right};
 use crate::render::{self, count, printable, time};
 
 fn expiry(snapshot: &Snapshot) -> String {
-    snapshot.expires_at.as_deref().map_or("never".into(), time)
+    match (&snapshot.expires_at, snapshot.kept_by.join(", ")) {
+        (Some(at), _) => time(at),
+        (None, tiers) if tiers.is_empty() => "never".into(),
+        (None, tiers) => format!("kept: {tiers}"),
+    }
 }
 
 fn or(empty: &str, text: String) -> String {

@@ -9,9 +9,9 @@ use hedgerow_protocol::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{AdminClient, AdminError, Alert, AlertKind, ErrorCode, Severity};
+use crate::{AdminClient, AdminError, Alert, AlertKind, ErrorCode, RetentionTiers, Severity};
 
-/// Where backups go, how often, and how long they stay. One that either limit covers is kept.
+/// Where backups go, how often, and how long they stay. One that any limit covers is kept.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -31,6 +31,9 @@ pub struct BackupSchedule {
     pub keep_last: Option<u32>,
     /// Keep those that are younger than this. Without `keep_last`, it is at least the interval.
     pub keep_within_seconds: Option<u64>,
+    /// Keep those that these tiers select.
+    #[serde(default, skip_serializing_if = "RetentionTiers::is_empty")]
+    pub keep_tiers: RetentionTiers,
     /// Encrypt them under the master key. Those of an encrypted disk, and of the metadata, always are.
     #[serde(default)]
     pub encrypt: bool,
@@ -55,7 +58,8 @@ impl BackupSchedule {
     pub fn keep_text(&self) -> String {
         let last = self.keep_last.map(|count| format!("last {count}"));
         let within = (self.keep_within_seconds).map(|it| duration::text(it.saturating_mul(1000)));
-        Vec::from_iter(last.into_iter().chain(within)).join(" and ")
+        let rules = last.into_iter().chain(within);
+        Vec::from_iter(rules.chain(self.keep_tiers.phrases())).join(" and ")
     }
 
     /// Such as `to offsite every 1d, keeping last 7`.
@@ -73,6 +77,7 @@ impl BackupSchedule {
         let every = self.every_seconds;
         let within = self.keep_within_seconds.filter(|within| *within < every)?;
         let kept = match self.keep_last {
+            _ if !self.keep_tiers.is_empty() => return None,
             None | Some(1) => "the newest backup is".to_owned(),
             Some(count) => format!("the newest {count} backups are"),
         };
@@ -86,6 +91,7 @@ impl BackupSchedule {
 impl From<BackupScheduleRecord> for BackupSchedule {
     fn from(record: BackupScheduleRecord) -> Self {
         Self {
+            keep_tiers: record.keep_tiers().into(),
             target: record.target,
             every_seconds: record.every_ms / 1000,
             at_seconds: record.offset_ms / 1000,
@@ -100,7 +106,7 @@ impl From<BackupScheduleRecord> for BackupSchedule {
 impl From<BackupSchedule> for BackupScheduleRecord {
     fn from(schedule: BackupSchedule) -> Self {
         let ms = |seconds: u64| seconds.saturating_mul(1000);
-        Self {
+        let mut record = Self {
             target: schedule.target,
             every_ms: ms(schedule.every_seconds),
             offset_ms: ms(schedule.at_seconds),
@@ -109,7 +115,9 @@ impl From<BackupSchedule> for BackupScheduleRecord {
             encrypt: schedule.encrypt,
             skip_lost: schedule.skip_lost,
             extensions: Extensions::default(),
-        }
+        };
+        record.set_keep_tiers(schedule.keep_tiers.into());
+        record
     }
 }
 
@@ -147,14 +155,28 @@ pub struct ScheduledBackup {
     pub mark: Option<String>,
     /// Whether the disk was renamed, so that no backup expires until the schedule is set again.
     pub expiry_paused: bool,
+    /// Whether it is the disk's second schedule, whose subject is `second:NAME`.
+    pub second: bool,
 }
 
 impl ScheduledBackup {
+    /// Whose schedule it is. `None` for a disk that has its class's.
+    #[must_use]
+    pub fn subject(&self) -> Option<BackupSubject> {
+        let name = self.name.clone();
+        self.class.is_none().then_some(match self.kind {
+            "metadata" => BackupSubject::Metadata,
+            "class" => BackupSubject::Class(name),
+            _ if self.second => BackupSubject::Second(name),
+            _ => BackupSubject::Disk(name),
+        })
+    }
+
     fn of_schedule(subject: BackupSubject, schedule: BackupScheduleRecord) -> Self {
         let etag = Some(crate::etag::backup_schedule(&subject, &[], &schedule));
         let (kind, name) = match subject {
             BackupSubject::Metadata => ("metadata", String::new()),
-            BackupSubject::Disk(name) => ("disk", name),
+            BackupSubject::Disk(name) | BackupSubject::Second(name) => ("disk", name),
             BackupSubject::Class(name) => ("class", name),
         };
         let schedule = BackupSchedule::from(schedule);
@@ -174,6 +196,7 @@ impl ScheduledBackup {
             disk_id: None,
             mark: None,
             expiry_paused: false,
+            second: false,
         }
     }
 
@@ -181,7 +204,8 @@ impl ScheduledBackup {
     #[must_use]
     pub fn of_job(job: BackupJob, now: WallTime) -> Self {
         let (state, due) = (job.state(now), job.due_at(now).max(now));
-        let etag = crate::etag::backup_schedule(&job.subject, &job.key, &job.schedule);
+        let owner = job.owner();
+        let etag = crate::etag::backup_schedule(&owner, &job.key, &job.schedule);
         let (disk_id, mark, expiry_paused) = (job.disk_id(), job.mark(), job.is_expiry_paused());
         let (last_good, taken) = job.record.still_good().cloned().unzip();
         let error = job.record.problem();
@@ -191,6 +215,7 @@ impl ScheduledBackup {
         });
         Self {
             etag: job.class.is_none().then_some(etag),
+            second: matches!(owner, BackupSubject::Second(_)),
             disk_id,
             mark: Some(mark),
             expiry_paused,
@@ -210,6 +235,15 @@ impl ScheduledBackup {
 /// The backups that one sentence names.
 const IDS_SHOWN_MAX: usize = 3;
 
+/// A backup that an expiry leaves.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+pub struct KeptBackup {
+    /// Its id.
+    pub id: String,
+    /// Why, such as `last`, `within 30d`, `daily` or `oldest monthly`.
+    pub reasons: Vec<String>,
+}
+
 /// What setting a schedule replaces, and which backups then expire.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
 #[non_exhaustive]
@@ -224,6 +258,8 @@ pub struct BackupSchedulePreview {
     pub expiring: Vec<String>,
     /// How many do; `null` if that is unknown, because the target could not be read.
     pub expiring_count: Option<u64>,
+    /// Up to 100 of the schedule's backups that stay after the next one.
+    pub kept: Vec<KeptBackup>,
     /// What changes, in sentences: the schedule that is replaced, and the backups that expire.
     pub warnings: Vec<String>,
     /// What stays, in sentences.
@@ -280,7 +316,11 @@ impl BackupSchedulePreview {
                 "{foreign} backups that this schedule has not made stay"
             )),
         }
+        let kept = preview.forecast.iter().flat_map(|it| it.kept.clone());
         Self {
+            kept: kept
+                .map(|(id, reasons)| KeptBackup { id, reasons })
+                .collect(),
             replaces,
             replaces_class: preview.replaces_class,
             etag: preview.etag,
@@ -411,14 +451,12 @@ impl AdminClient {
         &self,
         subject: &BackupSubject,
     ) -> Result<Option<ScheduledBackup>, AdminError> {
-        let (kind, name) = match subject {
-            BackupSubject::Metadata => ("metadata", ""),
-            BackupSubject::Disk(name) => ("disk", name.as_str()),
-            BackupSubject::Class(name) => ("class", name.as_str()),
+        let disk = match subject {
+            BackupSubject::Disk(name) | BackupSubject::Second(name) => Some(name.as_str()),
+            BackupSubject::Metadata | BackupSubject::Class(_) => None,
         };
-        let listing = self.scheduled_backups((kind == "disk").then_some(name));
-        let mut all = listing.await?.into_iter();
-        Ok(all.find(|it| it.kind == kind && it.name == name && it.class.is_none()))
+        let mut all = self.scheduled_backups(disk).await?.into_iter();
+        Ok(all.find(|it| it.subject().as_ref() == Some(subject)))
     }
 
     /// What [`Self::set_backup_schedule`] would do. It changes nothing.

@@ -11,6 +11,7 @@ mod objects;
 mod rules;
 mod settings;
 mod transfer;
+mod versions;
 
 use chrono::DateTime;
 use hedgerow_env::WallTime;
@@ -28,6 +29,9 @@ pub use self::rules::{EVENT_GROUPS, LifecycleRule, NotificationRule};
 pub use self::settings::{
     BucketEndpoint, BucketSetting, BucketSettings, DeliveryFailure, EventQueue,
 };
+pub use self::versions::{
+    ObjectVersion, RestoredObject, VersionPage, VersionRestore, parse_version,
+};
 use crate::{AdminClient, AdminError, ErrorCode};
 
 fn invalid(text: impl Into<String>) -> AdminError {
@@ -35,7 +39,10 @@ fn invalid(text: impl Into<String>) -> AdminError {
 }
 
 /// Reads the value of `field`: RFC 3339, or a date for its midnight in UTC.
-fn parse_time(field: &str, text: &str) -> Result<WallTime, AdminError> {
+///
+/// # Errors
+/// `Invalid`.
+pub fn parse_time(field: &str, text: &str) -> Result<WallTime, AdminError> {
     let midnight = |_| DateTime::parse_from_rfc3339(&format!("{text}T00:00:00Z"));
     let time = DateTime::parse_from_rfc3339(text).or_else(midnight).ok();
     let time_ms = time.and_then(|time| u64::try_from(time.timestamp_millis()).ok());

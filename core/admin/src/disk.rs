@@ -250,7 +250,7 @@ impl From<DiskReport> for DiskDetails {
             tenant: tenancy.labels.tenant,
             class: tenancy.labels.class,
             snapshots: ancestry.snapshots,
-            schedule: ancestry.schedule.map(Into::into),
+            schedule: SnapshotSchedule::of(&ancestry),
             next_snapshot_at: SnapshotSchedule::reported_next(&report.extensions),
             parent: ancestry.parent.map(Into::into),
             flattening: ancestry.flattening.into(),

@@ -49,7 +49,7 @@ pub fn backup_schedule(
     key: &[u8],
     record: &BackupScheduleRecord,
 ) -> String {
-    let key = matches!(subject, BackupSubject::Disk(_)).then_some(key);
+    let key = matches!(subject, BackupSubject::Disk(_) | BackupSubject::Second(_)).then_some(key);
     entity_tag(&("backup schedule", subject, key, record))
 }
 

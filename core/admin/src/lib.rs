@@ -51,6 +51,7 @@ mod policy;
 mod pool_changes;
 mod pool_scrub;
 mod recovery;
+mod retention;
 mod roll;
 mod savings;
 pub mod schema;
@@ -76,7 +77,9 @@ pub use alert_kind::AlertKind;
 pub use alert_log::*;
 pub use alerts::*;
 pub use backup::BackupTarget;
-pub use backup_schedules::{BackupSchedule, BackupSchedulePreview, BackupSummary, ScheduledBackup};
+pub use backup_schedules::{
+    BackupSchedule, BackupSchedulePreview, BackupSummary, KeptBackup, ScheduledBackup,
+};
 pub use buckets::*;
 pub use client::{AdminClient, LocalNode};
 pub use client_cache::ClientCache;
@@ -113,6 +116,7 @@ pub use pki::*;
 pub use policy::{HasPolicy, PolicyFields};
 pub use pool_scrub::PoolScrub;
 pub use recovery::{AcceptedCorruption, DumpReader};
+pub use retention::RetentionTiers;
 pub use roll::{roll_obstacle, roll_order};
 pub use savings::Savings;
 pub use scrub::{Scrub, ScrubCounts, ScrubState, ScrubbedMetadata, ScrubbedPool, StartedScrub};

@@ -6,7 +6,7 @@ use std::ops::{Add, Sub};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::{DateTime, Datelike as _, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 
 use crate::BoxFuture;
@@ -70,15 +70,25 @@ impl Sub<Duration> for Instant {
 )]
 pub struct WallTime(pub u64);
 
+impl WallTime {
+    fn calendar(self) -> DateTime<Utc> {
+        let time = i64::try_from(self.0).ok();
+        (time.and_then(DateTime::from_timestamp_millis)).unwrap_or(DateTime::<Utc>::MAX_UTC)
+    }
+
+    /// The whole months since the start of the year 0, in UTC.
+    #[must_use]
+    pub fn months(self) -> u64 {
+        let time = self.calendar();
+        u64::from(time.year_ce().1) * 12 + u64::from(time.month0())
+    }
+}
+
 /// As RFC 3339 has it, in UTC: `2026-11-22T14:03:05.123Z`. A time after the year 262142, where
 /// the calendar ends, is written as that end.
 impl std::fmt::Display for WallTime {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let time = i64::try_from(self.0)
-            .ok()
-            .and_then(DateTime::from_timestamp_millis);
-        let time = time.unwrap_or(DateTime::<Utc>::MAX_UTC);
-        formatter.write_str(&time.to_rfc3339_opts(SecondsFormat::Millis, true))
+        formatter.write_str(&self.calendar().to_rfc3339_opts(SecondsFormat::Millis, true))
     }
 }
 

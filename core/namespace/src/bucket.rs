@@ -269,6 +269,22 @@ impl Bucket {
         ask!(self, action, ObjectReply::Deleted(done) => done)
     }
 
+    /// Adds a delete marker that an import has copied, above the version or marker `newest`.
+    pub async fn mark_imported(
+        &self,
+        key: &str,
+        origin: &str,
+        newest: Option<Stamp>,
+    ) -> Result<ObjectHead, ObjectError> {
+        let (key, origin) = (key.into(), origin.into());
+        let action = ObjectAction::MarkImported {
+            key,
+            origin,
+            newest,
+        };
+        ask!(self, action, ObjectReply::Head(head) => *head)
+    }
+
     /// One page of the current objects.
     pub async fn list(&self, range: ListRange) -> Result<Listing<ObjectHead>, ObjectError> {
         let versions = false;

@@ -68,6 +68,7 @@ mod stopping;
 mod suspension;
 mod tasks;
 mod tenants;
+mod versions;
 mod watching;
 mod write_log;
 

@@ -248,11 +248,17 @@ impl AdminRequest {
             Self::Conditional { .. }
             | Self::Trash(_)
             | Self::ReportRefusedHosts
+            | Self::Buckets(
+                crate::BucketRequest::Versions(_) | crate::BucketRequest::Import { .. },
+            )
             | Self::Kms(crate::KmsRequest::ReadKeyFile)
             | Self::Access(
                 crate::AccessRequest::ListSuspended | crate::AccessRequest::Confirm(_),
             )
-            | Self::Snapshots(crate::SnapshotRequest::RevertDisk { .. }) => 28,
+            | Self::Snapshots(
+                crate::SnapshotRequest::RevertDisk { .. }
+                | crate::SnapshotRequest::SetTieredSchedule { .. },
+            ) => 28,
             _ => crate::OLDEST_PROTOCOL_VERSION,
         }
     }

@@ -20,6 +20,9 @@ pub const TAG_BACKUP_EXPIRY_NAME: u16 = 391;
 /// The field of a [`BackupJobRecord`] that holds the envelope [`BackupFault`]. Feature level 25.
 pub const TAG_BACKUP_FAULT: u16 = 450;
 
+/// The first byte of the key of a disk's second schedule, and of its job.
+pub const SECOND_SCHEDULE_KEY: u8 = b'e';
+
 /// The shortest interval of a schedule.
 pub const BACKUP_EVERY_MIN_MS: u64 = 10_000;
 /// The longest.
@@ -42,6 +45,8 @@ pub enum BackupSubject {
     Disk(String),
     /// Each disk of this class that has no schedule of its own.
     Class(String),
+    /// The second schedule of the disk of this name, which has another target. Feature level 25.
+    Second(String),
 }
 
 impl std::fmt::Display for BackupSubject {
@@ -50,6 +55,7 @@ impl std::fmt::Display for BackupSubject {
             Self::Metadata => formatter.write_str("the metadata"),
             Self::Disk(name) => formatter.write_str(name),
             Self::Class(name) => write!(formatter, "class {name}"),
+            Self::Second(name) => write!(formatter, "{name} (second target)"),
         }
     }
 }
@@ -71,7 +77,7 @@ pub struct BackupScheduleRecord {
     pub encrypt: bool,
     /// Whether ranges that are marked as lost are backed up as zeros.
     pub skip_lost: bool,
-    /// Later fields: [`TAG_BACKUP_SCHEDULE_ID`].
+    /// Later fields: [`TAG_BACKUP_SCHEDULE_ID`], [`crate::TAG_BACKUP_TIERS`].
     pub extensions: Extensions,
 }
 
@@ -103,7 +109,9 @@ impl BackupScheduleRecord {
         match (self.keep_last, self.keep_within_ms) {
             _ if self.offset_ms >= 86_400_000 => Err("the time of day is 00:00 to 23:59"),
             (Some(0), _) => Err("keep at least 1 backup"),
-            (None, None) => Err("say how many backups to keep, or for how long"),
+            (None, None) if self.keep_tiers().is_empty() => {
+                Err("say how many backups to keep, or for how long")
+            }
             _ => Ok(()),
         }
     }
@@ -257,7 +265,7 @@ impl BackupJobState {
 pub struct BackupJob {
     /// The key of its record.
     pub key: Vec<u8>,
-    /// Never a class.
+    /// A disk or the metadata. [`BackupJob::owner`] tells whose schedule it follows.
     pub subject: BackupSubject,
     /// The class that its schedule comes from, if it has none of its own.
     pub class: Option<String>,
@@ -272,6 +280,18 @@ impl BackupJob {
     #[must_use]
     pub fn disk_id(&self) -> Option<u64> {
         self.key.last_chunk().copied().map(u64::from_be_bytes)
+    }
+
+    /// The subject of the schedule that it follows.
+    #[must_use]
+    pub fn owner(&self) -> BackupSubject {
+        match (&self.class, self.subject.clone()) {
+            (Some(class), _) => BackupSubject::Class(class.clone()),
+            (None, BackupSubject::Disk(name)) if self.key.first() == Some(&SECOND_SCHEDULE_KEY) => {
+                BackupSubject::Second(name)
+            }
+            (None, subject) => subject,
+        }
     }
 
     /// The maker's mark in its backups. It expires only the backups that have this mark.
@@ -413,6 +433,7 @@ impl BackupScheduleRequest {
     pub(crate) const fn since_version(&self) -> u16 {
         match self {
             Self::Preview(..)
+            | Self::Set(BackupSubject::Second(_), _)
             | Self::ToCheck(_)
             | Self::Checked { .. }
             | Self::FoundRepository(_) => 28,
@@ -430,6 +451,8 @@ pub struct BackupForecast {
     pub expiring_count: u64,
     /// The backups of its disks that it has not made, and so never deletes.
     pub foreign_count: u64,
+    /// The ids of its first backups that would stay, each with the reasons.
+    pub kept: Vec<(String, Vec<String>)>,
 }
 
 /// What setting a schedule would do.

@@ -175,6 +175,7 @@ impl RootCommand {
             Self::Judge(_) | Self::ReportStores(_) => LEVEL_HEALING,
             Self::GrantCompactor { .. } => LEVEL_HEALING,
             Self::ChangeRecord(_) | Self::Audit(_) | Self::Tenancy(_) => LEVEL_MANAGEMENT,
+            Self::Snapshots(SnapshotCommand::SetTieredSchedule { .. }) => LEVEL_SAFE_DEFAULTS,
             Self::Snapshots(_) => LEVEL_SNAPSHOTS,
             Self::Buckets(
                 crate::BucketCommand::DeleteLocked { .. }

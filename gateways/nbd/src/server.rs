@@ -141,22 +141,28 @@ impl NbdServer {
     ) -> BoxFuture<'a, Result<Self, ServerError>> {
         Box::pin(async move {
             let listener = env.network().listen(address, StreamKind::Client).await?;
-            let address = listener.local_address();
-            event!(env, Info, "nbd", "listening at {address}");
-            let service = Arc::new(Service {
-                env: env.clone(),
-                catalog,
-                gate: (env.client_memory()).gate(GateLimits::total(wire::index(CONNECTIONS_MAX))),
-                orders: Mutex::default(),
-                stopping: Latch::new(),
-            });
-            let accept = env.spawn("nbd-accept", Arc::clone(&service).accept(listener));
-            Ok(Self {
-                service,
-                address,
-                accept,
-            })
+            Ok(Self::serve(env, listener, catalog))
         })
+    }
+
+    /// Serves the disks of `catalog` to the clients of `listener`.
+    #[must_use]
+    pub fn serve(env: &Env, listener: Box<dyn Listener>, catalog: Arc<dyn BlockCatalog>) -> Self {
+        let address = listener.local_address();
+        event!(env, Info, "nbd", "listening at {address}");
+        let service = Arc::new(Service {
+            env: env.clone(),
+            catalog,
+            gate: (env.client_memory()).gate(GateLimits::total(wire::index(CONNECTIONS_MAX))),
+            orders: Mutex::default(),
+            stopping: Latch::new(),
+        });
+        let accept = env.spawn("nbd-accept", Arc::clone(&service).accept(listener));
+        Self {
+            service,
+            address,
+            accept,
+        }
     }
 
     /// The address that the server really listens at.

@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, NaiveDateTime, Utc, Weekday};
 use hedgerow_env::WallTime;
-use hedgerow_protocol::{Stamp, VersionChoice};
+use hedgerow_protocol::VersionChoice;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use s3s::dto::{Timestamp, TimestampFormat};
 
@@ -119,21 +119,11 @@ pub(crate) fn etags(list: &str) -> Vec<String> {
         .collect()
 }
 
-pub(crate) fn version_id(stamp: Stamp, is_null: bool) -> String {
-    match is_null {
-        true => "null".into(),
-        false => stamp.to_string(),
-    }
-}
-
 pub(crate) fn parse_version(id: Option<&str>) -> Result<VersionChoice> {
-    match id {
-        None => Ok(VersionChoice::Current),
-        Some("null") => Ok(VersionChoice::Null),
-        Some(id) => Stamp::parse(id)
-            .map(VersionChoice::Exactly)
-            .ok_or_else(|| error!(InvalidArgument, "{id:?} is not a version id")),
-    }
+    id.map_or(Ok(VersionChoice::Current), |id| {
+        VersionChoice::parse(id)
+            .ok_or_else(|| error!(InvalidArgument, "{id:?} is not a version id"))
+    })
 }
 
 #[cfg(test)]

@@ -82,7 +82,8 @@ macro_rules! for_each_kind {
             hedgerow_protocol::Suspension, hedgerow_protocol::IssuedList,
             hedgerow_protocol::Expiries,
             hedgerow_protocol::HostLogins, hedgerow_protocol::HostLoginsEdit,
-            hedgerow_protocol::HostCertificateRecord, hedgerow_protocol::TrashRecord)
+            hedgerow_protocol::HostCertificateRecord, hedgerow_protocol::TrashRecord,
+            hedgerow_protocol::KeepTiers)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
         $(for_each_kind!(# $action $arguments $type);)+

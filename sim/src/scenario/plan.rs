@@ -217,6 +217,9 @@ pub struct Plan {
     /// Whether those clients have most of their objects encrypted.
     #[serde(default)]
     pub encrypted_objects: bool,
+    /// Whether a further bucket is imported, and a version in it restored.
+    #[serde(default)]
+    pub imported_objects: bool,
     /// Whether those buckets post events to receivers that fail.
     #[serde(default)]
     pub events: bool,
@@ -342,6 +345,7 @@ impl Plan {
             snapshots: false,
             objects: false,
             encrypted_objects: false,
+            imported_objects: false,
             events: false,
             imports: false,
             files: false,

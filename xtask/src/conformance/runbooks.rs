@@ -12,9 +12,9 @@ const SECTIONS: &[(&str, usize, &str)] = &[
     ("Install", 0, "runbook_plug_in /dev/sdb1"),
     ("The first node", 0, ""),
     ("A first disk", 0, ""),
+    ("The web UI and the API", 0, ""),
     ("Mount it", 0, "runbook_become_host"),
-    ("The web UI and the API", 0, "runbook_check_mount"),
-    ("Set up a key file", 0, ""),
+    ("Set up a key file", 0, "runbook_check_mount"),
     ("Encryption", 0, ""),
     // One node has no file to copy.
     ("Rotate the master key", 2, ""),

@@ -185,6 +185,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "hedgerow-kms",
             "hedgerow-namespace",
             "hedgerow-http",
+            "hedgerow-nbd",
+            "hedgerow-ports",
             "hedgerow-s3",
             "hedgerow-swift",
             "hedgerow-jepsen-harness",

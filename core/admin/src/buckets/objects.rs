@@ -14,7 +14,7 @@ use super::unexpected;
 use crate::{AdminClient, AdminError, Bucket};
 
 /// The entries of a page, unless the caller asks for another number.
-const PAGE_OBJECTS_DEFAULT: u32 = 100;
+pub(super) const PAGE_OBJECTS_DEFAULT: u32 = 100;
 
 /// The current version of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]

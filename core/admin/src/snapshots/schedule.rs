@@ -1,12 +1,14 @@
 //! A disk's schedule of snapshots.
 
 use hedgerow_env::{VirtualDiskId, WallTime};
-use hedgerow_protocol::{DiskReport, Extensions, Schedule, SnapshotRequest};
+use hedgerow_protocol::{
+    DiskAncestry, DiskReport, Extensions, KeepTiers, Schedule, SnapshotRequest,
+};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::one_disk;
-use crate::{AdminClient, AdminError, DiskDetails};
+use crate::{AdminClient, AdminError, DiskDetails, RetentionTiers};
 
 /// When a disk's snapshots are taken and deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -18,6 +20,9 @@ pub struct SnapshotSchedule {
     /// Each is deleted this long after it was taken, but never the newest.
     #[schema(example = 1209600)]
     pub keep_seconds: u64,
+    /// Those that these tiers select stay longer.
+    #[serde(default, skip_serializing_if = "RetentionTiers::is_empty")]
+    pub keep_tiers: RetentionTiers,
 }
 
 impl SnapshotSchedule {
@@ -39,14 +44,31 @@ impl SnapshotSchedule {
         let time = fields.number(Self::TAG_NEXT);
         time.map(|time| WallTime(time).to_string())
     }
-}
 
-impl From<Schedule> for SnapshotSchedule {
-    fn from(schedule: Schedule) -> Self {
+    /// The JSON form of a schedule and its tiers.
+    #[must_use]
+    pub fn new(schedule: Schedule, tiers: KeepTiers) -> Self {
         Self {
             every_seconds: schedule.every_ms / 1000,
             keep_seconds: schedule.keep_ms / 1000,
+            keep_tiers: tiers.into(),
         }
+    }
+
+    /// That of a disk.
+    #[must_use]
+    pub fn of(ancestry: &DiskAncestry) -> Option<Self> {
+        Some(Self::new(ancestry.schedule?, ancestry.keep_tiers()))
+    }
+
+    /// Checks that the cluster can follow it.
+    ///
+    /// # Errors
+    /// A sentence that says what is allowed.
+    pub fn check(self) -> Result<(), String> {
+        let schedule = Schedule::from(self);
+        schedule.check()?;
+        KeepTiers::from(self.keep_tiers).check_for_snapshots(&schedule)
     }
 }
 
@@ -69,11 +91,21 @@ impl AdminClient {
         seen: &DiskDetails,
         schedule: Option<SnapshotSchedule>,
     ) -> Result<DiskDetails, AdminError> {
-        let request = SnapshotRequest::SetSchedule {
-            name: seen.disk.name.clone(),
-            disk: VirtualDiskId(seen.disk.id),
-            revision: seen.revision,
-            schedule: schedule.map(Into::into),
+        let (name, disk) = (seen.disk.name.clone(), VirtualDiskId(seen.disk.id));
+        let request = match schedule.filter(|it| !it.keep_tiers.is_empty()) {
+            Some(schedule) => SnapshotRequest::SetTieredSchedule {
+                name,
+                disk,
+                revision: seen.revision,
+                schedule: schedule.into(),
+                tiers: schedule.keep_tiers.into(),
+            },
+            None => SnapshotRequest::SetSchedule {
+                name,
+                disk,
+                revision: seen.revision,
+                schedule: schedule.map(Into::into),
+            },
         };
         one_disk(self.call_snapshots(request).await?)
     }

@@ -40,8 +40,10 @@ pub struct Snapshot {
     pub exclusive_bytes: Option<u64>,
     /// When it was taken (RFC 3339).
     pub created_at: String,
-    /// When it is deleted, unless it has a hold (RFC 3339); `None` for never.
+    /// When it is deleted, unless it has a hold (RFC 3339); `None` for never, and while a tier keeps it.
     pub expires_at: Option<String>,
+    /// The tiers of its disk's schedule that keep it, such as `daily` or `oldest monthly`.
+    pub kept_by: Vec<String>,
     /// Whether the disk's schedule took it.
     pub scheduled: bool,
     /// Free text for people.
@@ -70,10 +72,12 @@ impl From<SnapshotReport> for Snapshot {
         let record = report.record;
         let mut tenant_holds = record.holds.clone();
         tenant_holds.retain(|hold| record.hold_set_by(hold).is_some());
+        let expires = record.expires.filter(|_| !record.kept_by().is_kept());
         Self {
+            kept_by: record.kept_by().reasons(),
             etag: crate::etag::snapshot(record.id),
             tenant_holds,
-            expires_ms: record.expires.map(|time| time.0),
+            expires_ms: expires.map(|time| time.0),
             is_share: record.share().is_some(),
             disk: report.disk,
             disk_id: record.id.disk.0,
@@ -83,7 +87,7 @@ impl From<SnapshotReport> for Snapshot {
             size_bytes: record.size_bytes,
             exclusive_bytes: report.exclusive_bytes,
             created_at: record.created.to_string(),
-            expires_at: record.expires.map(|time| time.to_string()),
+            expires_at: expires.map(|time| time.to_string()),
             scheduled: record.is_scheduled,
             description: record.description,
             holds: record.holds,

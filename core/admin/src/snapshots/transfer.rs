@@ -261,7 +261,8 @@ impl AdminClient {
     ) -> BoxStream<'a, Result<(Extent, u64), AdminError>> {
         let read = move |piece: Range<u64>| async move {
             let offset = piece.start;
-            let (data, corrupt_bytes) = self.salvage_range(snapshot, piece, false).await?;
+            let (data, corrupt) = self.salvage_range(snapshot, piece, false).await?;
+            let corrupt_bytes: u64 = corrupt.iter().map(|range| range.end - range.start).sum();
             Ok((Extent { offset, data }, corrupt_bytes))
         };
         let pieces =
@@ -294,7 +295,7 @@ impl AdminClient {
     }
 
     /// As [`AdminClient::read_range`], with zeros for what is lost or corrupt beyond repair. Also returns
-    /// the number of those bytes.
+    /// those ranges.
     ///
     /// # Errors
     /// The same. Data on a node that is down is never taken for zeros.
@@ -303,10 +304,10 @@ impl AdminClient {
         snapshot: &Snapshot,
         range: Range<u64>,
         has_rows: bool,
-    ) -> Result<(Bytes, u64), AdminError> {
+    ) -> Result<(Bytes, Vec<Range<u64>>), AdminError> {
         let refusal = match self.read_range(snapshot, range.clone(), has_rows).await {
             Err(error) if error.code == ErrorCode::Refused => error,
-            read => return read.map(|data| (data, 0)),
+            read => return read.map(|data| (data, Vec::new())),
         };
         let search = || {
             self.call_snapshots(SnapshotRequest::FindUnreadable {
@@ -319,14 +320,16 @@ impl AdminClient {
             return Err(refusal);
         };
         let mut data = vec![0; length_of(&range) as usize];
-        let mut zeroed_bytes = range.end - range.start;
+        let (mut zeroed, mut start) = (Vec::new(), range.start);
         for part in DamagedBytes::around(&unreadable, range.clone()) {
             let at = length_of(&(range.start..part.start)) as usize;
+            zeroed.push(std::mem::replace(&mut start, part.end)..part.start);
             let read = self.read_range(snapshot, part, has_rows).await?;
             data[at..at + read.len()].copy_from_slice(&read);
-            zeroed_bytes -= read.len() as u64;
         }
-        Ok((data.into(), zeroed_bytes))
+        zeroed.push(start..range.end);
+        zeroed.retain(|range| !range.is_empty());
+        Ok((data.into(), zeroed))
     }
 
     /// Whether `range` of a snapshot is lost, or begins with data that is corrupt beyond repair. Data that

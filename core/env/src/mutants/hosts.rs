@@ -1,5 +1,5 @@
 //! The mutants of how hosts log in and reach a gateway, of the trash, of rot, of recoveries,
-//! of the migration and of aged disks. They end the catalogue.
+//! of the migration, of aged disks and of getting data back. They end the catalogue.
 
 /// Declares the catalogue from the given mutants and these.
 macro_rules! catalogue_with_hosts {
@@ -125,6 +125,14 @@ macro_rules! catalogue_with_hosts {
         JoinCrossesSnapshot = "join-crosses-snapshot",
         /// No map entries are joined that a snapshot sees.
         NoJoinUnderSnapshot = "no-join-under-snapshot",
+        /// A snapshot that a tier keeps expires at its time.
+        KeptSnapshotExpires = "kept-snapshot-expires",
+        /// An expiry of backups ignores its tiers.
+        BackupTiersIgnored = "backup-tiers-ignored",
+        /// A read of a backup returns the zeros that stand for lost data.
+        LostRangeServed = "lost-range-served",
+        /// A rollback of a bucket takes a version that was written after its time.
+        RollbackTakesLaterVersion = "rollback-takes-later-version",
     }};
 }
 

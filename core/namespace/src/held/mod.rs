@@ -439,6 +439,11 @@ impl Holder {
             ObjectAction::PutPart(put) => self.put_part(*put, source).await.map(ObjectReply::Part),
             ObjectAction::Complete(complete) => self.complete(*complete, origin).await.map(head),
             ObjectAction::Abort { key, upload } => self.abort(&key, upload).await.map(done),
+            ObjectAction::MarkImported {
+                key,
+                origin,
+                newest,
+            } => (Box::pin(self.mark_imported(key, origin, newest)).await).map(head),
             ObjectAction::VoidAcls => Box::pin(self.void_acls()).await.map(done),
             ObjectAction::DeleteBucket => self.delete_bucket().await.map(done),
             ObjectAction::Restore(step) => self.restore(step, source.data).await.map(done),

@@ -172,7 +172,7 @@ impl Holder {
         }
         (upload.attributes.notes).extend(request.notes.iter().cloned());
         check_attributes(&upload.attributes)?;
-        self.check_current(&head, &request.precondition)?;
+        self.check_current(&head, &request.precondition, &upload.attributes)?;
         let (mut edit, blank) = self.supersede(key, &head, false).await?;
         let version = Version {
             size: manifest.0.iter().map(|(_, size)| size).sum(),

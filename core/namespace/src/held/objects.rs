@@ -8,8 +8,8 @@ use futures_util::future::join;
 use hedgerow_env::ContainerIndex;
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_protocol::{
-    DeleteObject, Deletion, EventOrigin, ObjectError, ObjectHead, Precondition, PutObject, Stamp,
-    Transaction, UpdateObject, VersionChoice, Versioning,
+    Attributes, DeleteObject, Deletion, EventOrigin, IMPORT_NOTE, ObjectError, ObjectHead,
+    Precondition, PutObject, Stamp, Transaction, UpdateObject, VersionChoice, Versioning,
 };
 use tokio::sync::{OwnedMutexGuard, RwLockReadGuard};
 
@@ -24,6 +24,9 @@ use super::writing::Source;
 use crate::events::EventName;
 use crate::format::keys::{self, Table};
 use crate::format::records::{Body, Totals, Version, damaged, read};
+
+/// The longest id of a version at S3.
+const ORIGIN_BYTES_MAX: usize = 1024;
 
 /// How often a read follows a null version that is being replaced.
 const LOOK_UPS_MAX: usize = 16;
@@ -218,12 +221,19 @@ impl Holder {
         Ok((edit, Version::marker(self.stamp(), is_null, now.latest)))
     }
 
-    /// Decides a precondition about the current version.
+    /// Decides the precondition of a version with the attributes `new`. An imported one follows
+    /// exactly the version or marker of that stamp, or is its key's first, so a late copy of its
+    /// request adds nothing.
     pub(super) fn check_current(
         &self,
         head: &Head,
         precondition: &Precondition,
+        new: &Attributes,
     ) -> Result<(), ObjectError> {
+        if new.notes.contains_key(IMPORT_NOTE) {
+            let follows = head.version().map(|version| version.stamp) == precondition.stamp;
+            return follows.then_some(()).ok_or(ObjectError::PreconditionFailed);
+        }
         let now = self.env.cluster_time().earliest;
         let object = head.version().filter(|version| version.is_object(now));
         check_precondition(precondition, object)
@@ -256,7 +266,7 @@ impl Holder {
         let mut written = written?;
         let lock = self.lock_key(&put.key).await?;
         let head = self.head(&put.key).await?;
-        self.check_current(&head, &put.precondition)?;
+        self.check_current(&head, &put.precondition, &put.attributes)?;
         (self.settle_credit(&mut written, put.content.size, Some(&put.key))).await?;
         let (mut edit, blank) = self.supersede(&put.key, &head, false).await?;
         let version = Version {
@@ -318,6 +328,29 @@ impl Holder {
         let lock = self.lock_key(&request.key).await?;
         let head = self.head(&request.key).await?;
         (self.delete_locked(&lock, &head, request, Deleter::Client(origin))).await
+    }
+
+    pub(super) async fn mark_imported(
+        &self,
+        key: String,
+        origin: String,
+        newest: Option<Stamp>,
+    ) -> Result<ObjectHead, ObjectError> {
+        if self.config().versioning != Versioning::Enabled || origin.len() > ORIGIN_BYTES_MAX {
+            let text = "a delete marker needs versioning, and a short id at its source";
+            return Err(ObjectError::Invalid(text.into()));
+        }
+        let lock = self.lock_key(&key).await?;
+        let head = self.head(&key).await?;
+        if head.version().map(|version| version.stamp) != newest {
+            return Err(ObjectError::PreconditionFailed);
+        }
+        let (mut edit, mut marker) = self.supersede(&key, &head, false).await?;
+        (marker.attributes.notes).insert(IMPORT_NOTE.into(), origin);
+        edit.push(marker.clone());
+        edit.announce(Deleter::Client(EventOrigin::default()).announcement(&marker, true));
+        self.commit(&lock, edit.finish(&*self.disk)).await?;
+        Ok(marker.into_head(key.clone()))
     }
 
     pub(super) async fn delete_locked(

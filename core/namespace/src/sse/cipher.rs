@@ -105,9 +105,9 @@ pub fn part_size_note(upload: &Attributes, parts: &[ObjectPart]) -> Option<(Stri
 
 /// Decrypts a range of an object, in order.
 pub(crate) struct Decryptor {
-    key: ObjectKey,
+    pub(super) key: ObjectKey,
     /// The parts that are still to come: their bytes in the object, and their nonces.
-    parts: VecDeque<(Range<u64>, String)>,
+    pub(super) parts: VecDeque<(Range<u64>, String)>,
 }
 
 impl Decryptor {
@@ -156,6 +156,18 @@ impl Decryptor {
     }
 }
 
+/// The rest of a part's note.
+pub(crate) fn without_nonce(note: &str) -> String {
+    let words = note.split(' ').filter(|it| !it.starts_with(NONCE_PREFIX));
+    Vec::from_iter(words).join(" ")
+}
+
+/// The nonce in a part's note.
+pub(super) fn nonce_of(note: &str) -> Result<&str, ObjectError> {
+    let nonce = (note.split(' ')).find_map(|word| word.strip_prefix(NONCE_PREFIX));
+    nonce.ok_or_else(malformed)
+}
+
 fn malformed() -> ObjectError {
     ObjectError::Damaged("a part of the encrypted object has no nonce".into())
 }
@@ -184,9 +196,7 @@ async fn parts_of(
         let (page, _) = bucket.parts(&head.key, of, after, limit).await?;
         after = page.last().ok_or_else(malformed)?.number;
         for part in page {
-            let mut words = part.note.split(' ');
-            let nonce = words.find_map(|word| word.strip_prefix(NONCE_PREFIX));
-            let (bytes, nonce) = (start..start + part.size, nonce.ok_or_else(malformed)?);
+            let (bytes, nonce) = (start..start + part.size, nonce_of(&part.note)?);
             start = bytes.end;
             if bytes.end > range.start && bytes.start < range.end {
                 found.push_back((bytes, nonce.to_owned()));

@@ -17,7 +17,7 @@ fn invalid(text: &str) -> ObjectError {
 }
 
 /// The key of a note, if `parent` is the one that it was made from.
-fn derive(parent: &Secret, note: &Note) -> Option<ObjectKey> {
+pub(super) fn derive(parent: &Secret, note: &Note) -> Option<ObjectKey> {
     let (salt, check) = note.key.as_ref()?;
     Some(ObjectKey::new(parent, salt, &note.sse)).filter(|key| key.check() == *check)
 }

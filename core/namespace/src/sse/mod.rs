@@ -10,14 +10,17 @@ mod backup;
 mod cipher;
 mod keys;
 mod missing;
+mod saved;
 
 use hedgerow_env::Secret;
 use hedgerow_protocol::{Attributes, BucketConfig, ObjectError};
 
 pub use self::backup::{ConfigRow, is_encrypted_row};
 pub use self::cipher::part_size_note;
-pub(crate) use self::cipher::{Decryptor, Encryptor};
+pub(crate) use self::cipher::{Decryptor, Encryptor, without_nonce};
 pub use self::missing::{is_key_missing, object_under_key, scan_of_versions};
+pub(crate) use self::saved::Sealing;
+pub use self::saved::{SavedDecryptor, SavedSeal};
 
 /// The note of an encrypted object or upload.
 pub(crate) const NOTE: &str = "sse";

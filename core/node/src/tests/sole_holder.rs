@@ -226,8 +226,27 @@ async fn connections_to_a_disk_that_becomes_clustered_go_on() {
     let (writer, reader) = (connect(&one).await, connect(&one).await);
     keep_busy(&cluster, &one, &writer).await;
     make_clustered(&one).await;
-    let second = while_writing(&writer, connect(&two)).await;
+    // Each block is written once, so one that the change leaves in the log stays wrong.
+    let (is_over, written) = (Cell::new(false), Cell::new(0));
+    let place = |number: u32| 2 * MIB + u64::from(number) * 8192;
+    let fill = async {
+        while !is_over.get() && place(written.get() + 1) < 4 * MIB {
+            let number = written.get() + 1;
+            (writer.write(place(number), block(number), TAG).await).unwrap();
+            written.set(number);
+            tokio::time::advance(Duration::from_millis(10)).await;
+        }
+    };
+    let joining = async {
+        let second = while_writing(&writer, connect(&two)).await;
+        is_over.set(true);
+        second
+    };
+    let (second, ()) = join(joining, fill).await;
     assert_eq!(number_at(&second, 0).await, 10);
+    for number in (1..=written.get()).rev() {
+        assert_eq!(number_at(&second, place(number)).await, number);
+    }
     reader.write(0, block(11), TAG).await.unwrap();
     assert_eq!(number_at(&second, 0).await, 11);
 }

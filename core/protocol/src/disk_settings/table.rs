@@ -207,6 +207,10 @@ pub const DISK_SETTINGS: &[DiskSetting] = settings! {
     usage: "--snapshot-keep 7d", kinds: All, stored: Row, can_change: true,
     clone: Dropped, revert: Kept, restore: Dropped, mirror: Dropped, rename: Kept, tenant: Kept;
 
+    "schedule.keep_tiers", shown: "schedule.keep_tiers",
+    usage: "--keep-daily 7", kinds: All, stored: Row, can_change: true,
+    clone: Dropped, revert: Kept, restore: Dropped, mirror: Dropped, rename: Kept, tenant: Kept;
+
     "backup_schedule", shown: "",
     usage: "", kinds: All, stored: Row, can_change: true,
     clone: Dropped, revert: Kept, restore: Dropped, mirror: Dropped, rename: Kept, tenant: Kept,

@@ -119,12 +119,24 @@ pub enum BucketRequest {
     },
     /// List or change the destinations of events.
     Destinations(crate::DestinationRequest),
+    /// List, read or restore versions. Since protocol version 28, like the next.
+    Versions(Box<crate::VersionRequest>),
+    /// A step of an import; answered [`BucketReply::Imported`].
+    Import {
+        /// The bucket.
+        bucket: BucketRef,
+        /// The step.
+        step: Box<crate::ImportStep>,
+    },
 }
 
 impl BucketRequest {
     /// Whether it certainly changes nothing.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {
+        if let Self::Versions(request) = self {
+            return request.is_read_only();
+        }
         if let Self::Transfer(transfer) = self {
             use crate::BucketTransfer as T;
             return matches!(
@@ -203,6 +215,10 @@ pub enum BucketReply {
     Config(Box<crate::BucketConfigView>),
     /// Destinations, by name.
     Destinations(Vec<crate::DestinationView>),
+    /// To a request on versions.
+    Versions(crate::VersionReply),
+    /// To a step of an import.
+    Imported(crate::ImportReply),
 }
 
 /// A bucket with what its holder knows of it.

@@ -91,6 +91,20 @@ pub struct DefaultRetention {
     pub years: Option<u32>,
 }
 
+impl DefaultRetention {
+    /// That of a version which is written at `now`.
+    #[must_use]
+    pub fn starting_at(self, now: WallTime) -> crate::ObjectRetention {
+        // A year is rounded up, so that a leap day never makes a period too short.
+        let of_years = (u64::from(self.years.unwrap_or(0)) * 1461).div_ceil(4);
+        let days = self.days.map_or(of_years, u64::from);
+        crate::ObjectRetention {
+            until: WallTime(now.0.saturating_add(days.saturating_mul(86_400_000))),
+            is_compliance: self.is_compliance,
+        }
+    }
+}
+
 /// What operators see of a bucket's object lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -40,7 +40,7 @@ impl Stamp {
 }
 
 /// Which version of a key is meant.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum VersionChoice {
     /// The newest.
     #[default]

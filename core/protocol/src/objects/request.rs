@@ -201,6 +201,16 @@ pub enum ObjectAction {
     /// Void the ACL of every version and upload, and those that this attachment still writes. The
     /// asker therefore releases the bucket next. Feature level 25.
     VoidAcls,
+    /// Add a delete marker with the note [`crate::IMPORT_NOTE`]; answered [`ObjectReply::Head`].
+    /// Feature level 25.
+    MarkImported {
+        /// The key.
+        key: String,
+        /// The note.
+        origin: String,
+        /// The key's newest version or marker must be this one.
+        newest: Option<Stamp>,
+    },
 }
 
 /// What [`ObjectAction::Put`] asks for.
@@ -416,6 +426,7 @@ impl ObjectAction {
             | Self::Abort { .. }
             | Self::Attributed { .. }
             | Self::VoidAcls
+            | Self::MarkImported { .. }
             | Self::DeleteBucket => true,
             Self::Describe { .. }
             | Self::Usage

@@ -70,7 +70,7 @@ pub struct SnapshotRecord {
     pub size_bytes: u64,
     /// By the clock of the node that took it.
     pub created: WallTime,
-    /// From then on it is deleted, unless it has a hold.
+    /// From then on it is deleted, unless a hold or a tier keeps it.
     pub expires: Option<WallTime>,
     /// Whether the disk's schedule took it.
     pub is_scheduled: bool,
@@ -185,7 +185,7 @@ pub struct DiskAncestry {
     pub is_read_only: bool,
     /// Its schedule.
     pub schedule: Option<Schedule>,
-    /// Later fields; none is defined.
+    /// Later fields: [`DiskAncestry::keep_tiers`].
     pub extensions: Extensions,
 }
 

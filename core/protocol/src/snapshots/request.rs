@@ -188,6 +188,19 @@ pub enum SnapshotRequest {
         /// First take a snapshot that undoes the revert, and expires like the trash.
         takes_undo: bool,
     },
+    /// As `SetSchedule`, which sets a schedule without tiers. Since protocol version 28.
+    SetTieredSchedule {
+        /// Its name.
+        name: String,
+        /// The id that the requester saw.
+        disk: VirtualDiskId,
+        /// The revision that the requester saw.
+        revision: u64,
+        /// The schedule.
+        schedule: Schedule,
+        /// Which of its snapshots outlive their time of expiry.
+        tiers: crate::KeepTiers,
+    },
 }
 
 impl SnapshotRequest {

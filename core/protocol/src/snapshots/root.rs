@@ -111,6 +111,19 @@ pub enum SnapshotCommand {
     },
     /// Removes some of the snapshots that deleted disks have left; done if there are none.
     Sweep,
+    /// As `SetSchedule`, which sets a schedule without tiers. Feature level 25.
+    SetTieredSchedule {
+        /// The disk.
+        disk: VirtualDiskId,
+        /// The tenant that asks.
+        owner: Option<TenantId>,
+        /// The revision of its options that the requester saw.
+        revision: u64,
+        /// The schedule.
+        schedule: Schedule,
+        /// Which of its snapshots outlive their time of expiry.
+        tiers: crate::KeepTiers,
+    },
 }
 
 /// What [`SnapshotCommand::Create`] asks for.

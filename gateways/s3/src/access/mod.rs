@@ -29,7 +29,7 @@ use crate::error::{Error, Result};
 use crate::gateway::Call;
 use crate::request::Request;
 use crate::routes::Operation;
-use crate::{text, xml};
+use crate::xml;
 
 /// The document that holds a bucket's public access block. The Swift gateway reads it too.
 pub(crate) const PUBLIC_ACCESS: &str = "s3.public-access";
@@ -320,7 +320,7 @@ impl<'a> Access<'a> {
     fn not_found(&self, error: ObjectError, action: Action, subject: Subject<'_>) -> Error {
         let marker = match error {
             ObjectError::NoSuchKey | ObjectError::NoSuchVersion => None,
-            ObjectError::DeleteMarker { stamp, is_null } => Some(text::version_id(stamp, is_null)),
+            ObjectError::DeleteMarker { stamp, is_null } => Some(stamp.version_id(is_null)),
             _ => return error.into(),
         };
         let listing = |prefix| Subject {

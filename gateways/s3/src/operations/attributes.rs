@@ -11,7 +11,7 @@ use crate::body::checksum::Checksum;
 use crate::error::Result;
 use crate::request::Request;
 use crate::response::{Response, SetHeader as _};
-use crate::{storage_class, text};
+use crate::storage_class;
 
 /// Headers that are stored with an object. A signed read can override each with `response-NAME`.
 pub(super) const STORED_HEADERS: [&str; 6] = [
@@ -94,7 +94,7 @@ pub(super) async fn protect(access: &Access<'_>, mut new: Attributes) -> Result<
 /// A version's id, unless its bucket has never had versioning.
 pub(super) fn version_of(access: &Access<'_>, head: &ObjectHead) -> Option<String> {
     let has_versions = !head.is_null || access.config().versioning != Versioning::Off;
-    has_versions.then(|| text::version_id(head.stamp, head.is_null))
+    has_versions.then(|| head.stamp.version_id(head.is_null))
 }
 
 pub(super) fn set_version(access: &Access<'_>, head: &ObjectHead, response: &mut Response) {

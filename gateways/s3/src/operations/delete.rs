@@ -58,7 +58,7 @@ async fn delete(
         },
         Ok(done) => Ok(done
             .marker
-            .map(|marker| text::version_id(marker.stamp, marker.is_null))),
+            .map(|marker| marker.stamp.version_id(marker.is_null))),
         Err(ObjectError::NoSuchKey | ObjectError::NoSuchVersion) => Ok(None),
         Err(error) => Err(error.into()),
     }

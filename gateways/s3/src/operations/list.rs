@@ -190,7 +190,7 @@ pub(super) async fn versions(access: &Access<'_>) -> Result<Response> {
         };
         xml.element(tag, |xml| {
             query.write_object(head, Some(&owner), xml);
-            xml.text("VersionId", text::version_id(head.stamp, head.is_null))
+            xml.text("VersionId", head.stamp.version_id(head.is_null))
                 .text("IsLatest", head.is_current);
         });
     }

@@ -12,7 +12,7 @@ use s3s::dto::{ObjectLockConfiguration, ObjectLockLegalHold, ObjectLockRetention
 use crate::access::{Access, Action, Subject};
 use crate::error::{Error, Result};
 use crate::response::{self, Response, SetHeader as _};
-use crate::text::{self, DAY_MS};
+use crate::text;
 use crate::xml::{self, Xml};
 
 /// A hundred years, as in S3.
@@ -67,7 +67,7 @@ pub(super) async fn put(
     {
         refuse!(MalformedXML, "ObjectLockEnabled must be Enabled");
     }
-    default_retention(&document, WallTime(0))?;
+    check_default_retention(&document)?;
     let text = xml::print(&document)?;
     let changed = access.bucket.configure(|config| {
         if config.versioning != Versioning::Enabled {
@@ -103,38 +103,27 @@ fn status(is_on: bool) -> &'static str {
     if is_on { "ON" } else { "OFF" }
 }
 
-/// That of a version which is written at `now`.
-fn default_retention(
-    document: &ObjectLockConfiguration,
-    now: WallTime,
-) -> Result<Option<ObjectRetention>> {
+fn check_default_retention(document: &ObjectLockConfiguration) -> Result {
     let Some(rule) = &document.rule else {
-        return Ok(None);
+        return Ok(());
     };
     let rule = rule.default_retention.clone().unwrap_or_default();
-    let is_compliance = rule.mode.and_then(|mode| is_compliance(mode.as_str()));
-    // A year is rounded up, so that a leap day never makes a period too short.
+    let mode = rule.mode.and_then(|mode| is_compliance(mode.as_str()));
     let years = rule.years.map(|years| (i64::from(years) * 1461 + 3) / 4);
-    let (Some(is_compliance), Some(days)) = (is_compliance, rule.days.map(i64::from).xor(years))
-    else {
+    let (Some(_), Some(days)) = (mode, rule.days.map(i64::from).xor(years)) else {
         refuse!(
             MalformedXML,
             "give the Mode GOVERNANCE or COMPLIANCE, and either Days or Years"
         );
     };
-    let Ok(days @ 1..=RETENTION_DAYS_MAX) = u64::try_from(days) else {
-        let message = "a retention lasts from a day to 100 years";
-        return Err(Error::custom(
+    match u64::try_from(days) {
+        Ok(1..=RETENTION_DAYS_MAX) => Ok(()),
+        _ => Err(Error::custom(
             StatusCode::BAD_REQUEST,
             "InvalidRetentionPeriod",
-            message,
-        ));
-    };
-    let until = WallTime(now.0 + days * DAY_MS);
-    Ok(Some(ObjectRetention {
-        until,
-        is_compliance,
-    }))
+            "a retention lasts from a day to 100 years",
+        )),
+    }
 }
 
 fn in_future(access: &Access<'_>, until: WallTime, is_compliance: bool) -> Result<ObjectRetention> {
@@ -165,9 +154,8 @@ pub(super) fn apply(access: &Access<'_>, subject: Subject<'_>, new: &mut Attribu
             );
         };
         new.retention = Some(in_future(access, until, is_compliance)?);
-    } else if let Some(document) = access.config().documents.get(LOCK) {
-        let now = access.call.env().cluster_time().latest;
-        new.retention = default_retention(&xml::parse(document.as_bytes())?, now)?;
+    } else if let Some(default) = access.config().default_retention() {
+        new.retention = Some(default.starting_at(access.call.env().cluster_time().latest));
     }
     if let Some(status) = request.header("x-amz-object-lock-legal-hold") {
         check_enabled(access)?;

@@ -19,8 +19,8 @@ use crate::error::{Error, Result};
 use crate::request::split_name;
 use crate::text;
 
-pub(super) const STATIC_NOTE: &str = "swift.slo";
-pub(super) const DYNAMIC_NOTE: &str = "swift.dlo";
+pub(super) const STATIC_NOTE: &str = hedgerow_namespace::saved::SWIFT_LARGE_OBJECT_NOTES[0];
+pub(super) const DYNAMIC_NOTE: &str = hedgerow_namespace::saved::SWIFT_LARGE_OBJECT_NOTES[1];
 /// Segments of one static manifest, inline data included; Swift's default.
 pub(crate) const STATIC_SEGMENTS_MAX: usize = 1000;
 /// Segments of a dynamic large object: one listing, which a reader keeps in memory.

@@ -10,6 +10,7 @@ use hedgerow_namespace::sse::SseRequest;
 use hedgerow_namespace::{Bucket, Staged, Staging};
 use hedgerow_protocol::{
     Attributes, BODY_BYTES_MAX, ObjectError, ObjectHead, Precondition, VersionChoice, Versioning,
+    WRITTEN_NOTE,
 };
 use http_body_util::BodyExt as _;
 use hyper::StatusCode;
@@ -59,6 +60,8 @@ pub(super) async fn post(session: &Session, place: Place<'_>) -> Result<Response
         if conditions::evaluate(request, &etag, head.modified).is_some() {
             return Err(Error::precondition("the object fails a condition"));
         }
+        let written = head.attributes.notes.entry(WRITTEN_NOTE.into());
+        written.or_insert_with(|| head.modified.0.to_string());
         attributes::clear(&mut head.attributes);
         attributes::apply(&mut head.attributes, request, place.key, now)?;
         if head.attributes.expires.is_some() {

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from ..module_utils.rest import Json, Resource
+from ..module_utils.rest import Json
+from ..module_utils.schedule import Schedule
 
 DOCUMENTATION = """
 module: snapshot_schedule
@@ -16,6 +17,12 @@ extends_documentation_fragment:
 options:
   every: {description: "The interval, such as 1h. Required for a creation.", type: str}
   keep: {description: "How long snapshots stay, such as 14d. Required for a creation.", type: str}
+  keep_tiers:
+    description:
+      - Also keep the last snapshot of so many hours, days, weeks, months and years, in UTC.
+      - The keys are C(hourly), C(daily), C(weekly), C(monthly) and C(yearly).
+      - A value is a count, or C(unlimited). A tier that is left out keeps nothing.
+    type: dict
 """
 
 EXAMPLES = """
@@ -27,10 +34,10 @@ EXAMPLES = """
 """
 
 
-class SnapshotSchedule(Resource):
+class SnapshotSchedule(Schedule):
     collection = "disks"
     required = ("every", "keep")
-    options: ClassVar[Json] = {"every": {}, "keep": {}}
+    options: ClassVar[Json] = {"every": {}, "keep": {}, "keep_tiers": {"type": "dict"}}
 
     def read(self) -> Json | None:
         return (super().read() or {}).get("schedule")

@@ -4,6 +4,7 @@
 //! [`keys`](crate::oracles::keys) judges, multipart `uploads`, and the use of `versions` and
 //! `folders`. `operator` creates, snapshots, clones, reverts and deletes the buckets, and `backups`
 //! restores them. `locks` tries to remove locked versions. `events` adds notifications.
+//! `imports` fills a bucket as `bucket import` does, and restores a version.
 //! `ending` has the steps after the faults.
 //!
 //! Invariants: a plan without the flag has no bucket and keeps its trace; a change is never repeated;
@@ -18,6 +19,7 @@ mod encryption;
 mod ending;
 mod events;
 mod folders;
+mod imports;
 mod locks;
 mod operator;
 mod overriding;
@@ -30,7 +32,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use futures_util::future::join5;
+use futures_util::future::{join, join5};
 use hedgerow_env::Random;
 
 pub(super) use self::events::draw as draw_events;
@@ -52,6 +54,7 @@ pub(super) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
     let is_needed = wanted.contains(&Class::EncryptedObjects) || wanted.contains(&Class::Events);
     plan.objects = Class::Objects.is_due(random, 4, wanted) || is_needed;
     plan.encrypted_objects = Class::EncryptedObjects.is_due(random, 3, wanted) && plan.objects;
+    plan.imported_objects = plan.objects && !plan.seed.is_multiple_of(2);
 }
 
 /// The running workload, if the plan has one.
@@ -76,7 +79,7 @@ impl Objects {
         let (running, busy) = (Arc::clone(&workload), workload.busy());
         cluster.spawn("objects", async move {
             let clients = (0..CLIENTS).map(|number| clients::work(&running, number));
-            let races = operator::race_deletions(&running);
+            let races = join(operator::race_deletions(&running), imports::work(&running));
             let (locks, backups) = (locks::work(&running), backups::work(&running));
             join5(
                 all_of(clients),

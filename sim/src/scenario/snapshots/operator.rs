@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::join;
 use hedgerow_env::{Random, WriterId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, Codec, DiskEdit, Encryption, Extensions, KeyedRequest, NewClone,
-    PlacementRule, Policy, PolicyChange, RootCommand, RootOutcome, SNAPSHOT_PAGE_MAX, Schedule,
-    SetPolicy, SnapshotReply, SnapshotRequest, TAG_UNDO_SNAPSHOT,
+    AdminReply, AdminRequest, Codec, DiskEdit, Encryption, Extensions, KeepTiers, KeyedRequest,
+    NewClone, PlacementRule, Policy, PolicyChange, RootCommand, RootOutcome, SNAPSHOT_PAGE_MAX,
+    Schedule, SetPolicy, SnapshotReply, SnapshotRequest, TAG_UNDO_SNAPSHOT,
 };
 
 use super::workload::{Disk, PREFIX, Snapshot, Workload};
@@ -34,6 +34,9 @@ const SCHEDULE: Schedule = Schedule {
     every_ms: 4_000,
     keep_ms: 6_000,
 };
+
+/// Those of every other disk. They keep the oldest scheduled snapshot for ever.
+const TIERS: KeepTiers = KeepTiers([1, 0, 0, 0, KeepTiers::UNLIMITED]);
 
 pub(super) async fn work(workload: &Workload, number: u64) {
     let mut random = workload.random("snapshot operator", number);
@@ -378,7 +381,12 @@ async fn schedule(workload: &Workload, random: &mut Random) -> Option<()> {
     };
     let records = snapshots.into_iter().map(|report| report.record);
     workload.with(|state| {
-        for record in records.filter(|record| record.is_scheduled && record.id.disk == disk.id) {
+        let own = records.filter(|record| record.is_scheduled && record.id.disk == disk.id);
+        for (position, mut record) in own.enumerate() {
+            if position == 0 && record.kept_by().is_kept() {
+                // So the oracles demand that it stays.
+                record.expires = None;
+            }
             if !state.snapshots.contains_key(&record.id) {
                 let image = state.model.add_images(&[disk.key], since)[0];
                 state.add_snapshot(record, image);
@@ -393,11 +401,21 @@ pub(super) async fn set_schedule(
     disk: &Disk,
     schedule: Option<Schedule>,
 ) -> Option<()> {
-    let request = SnapshotRequest::SetSchedule {
-        name: disk.name.clone(),
-        disk: disk.id,
-        revision: workload.show(disk).await?.revision,
-        schedule,
+    let (name, revision) = (disk.name.clone(), workload.show(disk).await?.revision);
+    let request = match schedule.filter(|_| disk.id.0.is_multiple_of(2)) {
+        Some(schedule) => SnapshotRequest::SetTieredSchedule {
+            name,
+            disk: disk.id,
+            revision,
+            schedule,
+            tiers: TIERS,
+        },
+        None => SnapshotRequest::SetSchedule {
+            name,
+            disk: disk.id,
+            revision,
+            schedule,
+        },
     };
     workload.console.snapshots(request).await.done().map(drop)
 }

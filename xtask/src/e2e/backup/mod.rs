@@ -1,6 +1,7 @@
 //! Backups to a directory and to S3, restored into a second cluster; one is killed, some are
 //! damaged, and one is made through the REST API.
 
+mod parts;
 mod rest;
 pub(super) mod s3;
 
@@ -59,8 +60,12 @@ impl Operator {
 
     /// The disk or the file `copy` has the contents of `db`.
     fn compare(&self, copy: &str) -> anyhow::Result<()> {
+        self.compare_as("raw", copy)
+    }
+
+    fn compare_as(&self, format: &str, copy: &str) -> anyhow::Result<()> {
         let mut command = limited(CONVERGE_TIMEOUT, "qemu-img");
-        command.args(["compare", "-f", "raw", "-F", "raw"]);
+        command.args(["compare", "-f", "raw", "-F", format]);
         command.args([&self.url("db", "data")?, copy]);
         expected(command.current_dir(&self.folder)).map(drop)
     }
@@ -124,6 +129,9 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         },
     )?;
     step("restore with the manual's script", || by_script(&operator))?;
+    step("serve a backup over NBD", || parts::serve(&operator))?;
+    step("export other formats", || parts::export(&operator))?;
+    step("import a bucket", || parts::import(&operator, &mut s3))?;
     step("damage is reported", || damage(&operator, &s3, &bucket))?;
     step("the REST API", || rest::tell(&operator, &s3, &api, &token))?;
     Ok(format!(

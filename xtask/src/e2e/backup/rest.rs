@@ -132,7 +132,31 @@ fn schedules(operator: &Operator, worker: &Client<'_>) -> anyhow::Result<()> {
         left.contains(&text(&manual)?) && left.contains(&newest),
         "{left}"
     );
+    second_schedule(operator, worker)?;
     operator
         .ask("backup schedule remove tiny --dir data")
         .map(drop)
+}
+
+/// `--add` backs the disk up to another target too, with tiers of its own.
+fn second_schedule(operator: &Operator, worker: &Client<'_>) -> anyhow::Result<()> {
+    let set = "backup schedule set tiny --target offsite --every 366d --keep-monthly 12";
+    operator.ask(&format!("{set} --add --dir data"))?;
+    let list = || worker.get("/backup-schedules?disk=tiny");
+    let second = wait_for(list, |list: &Value| {
+        let second = &list["items"][1];
+        second["last_good"].is_string().then(|| second.clone())
+    })?;
+    let is_right = second["second"] == true && second["schedule"]["keep_tiers"]["monthly"] == 12;
+    ensure!(is_right, "{second}");
+    let line = "backup expire offsite --keep-yearly 1 --dry-run --dir data --json";
+    let plan = expected(operator.command(line).env("AWS_CA_BUNDLE", "s3/s3.crt"))?;
+    let plan: Value = serde_json::from_str(&plan)?;
+    let kept = json!([{ "id": second["last_good"], "reasons": ["last", "yearly"] }]);
+    ensure!(plan["kept"] == kept, "{plan}");
+    operator.ask("backup schedule remove tiny --target offsite --dir data")?;
+    let left = list()?;
+    let is_right = left["total"] == 1 && left["items"][0]["schedule"]["target"] == "nightly";
+    ensure!(is_right, "{left}");
+    Ok(())
 }

@@ -30,6 +30,8 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("none", &[
         "Pair the clusters", "A peer's settings", "Create a mirror", "Add and remove disks",
     ]),
+    // Mounting takes FUSE. The scenarios `backup` and `nfs` run Hedgerow's commands.
+    ("none", &["Getting one file back"]),
     ("conformance runbooks", &["Mount it"]),
     ("secure", &[
         "Install", "The first node", "Further nodes", "A first disk", "The web UI and the API",

@@ -43,12 +43,12 @@ impl Description {
         }
     }
 
-    fn named(action: &'static str, name: impl Into<String>) -> Self {
+    pub(super) fn named(action: &'static str, name: impl Into<String>) -> Self {
         Self::new(action, Target::Named(name.into()))
     }
 
     /// Quotes a value that could be mistaken for further parameters.
-    fn with(mut self, key: &str, value: impl ToString) -> Self {
+    pub(super) fn with(mut self, key: &str, value: impl ToString) -> Self {
         let value = value.to_string();
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/@".contains(c);
         let space = if self.parameters.is_empty() { "" } else { " " };
@@ -59,7 +59,7 @@ impl Description {
         self
     }
 
-    fn given(self, key: &str, value: Option<impl ToString>) -> Self {
+    pub(super) fn given(self, key: &str, value: Option<impl ToString>) -> Self {
         match value {
             Some(value) => self.with(key, value),
             None => self,
@@ -70,7 +70,7 @@ impl Description {
         self.with(key, value.map_or("none".into(), |value| value.to_string()))
     }
 
-    fn flag(self, key: &str, is_set: bool) -> Self {
+    pub(super) fn flag(self, key: &str, is_set: bool) -> Self {
         self.given(key, is_set.then_some(true))
     }
 
@@ -291,19 +291,30 @@ fn describe_backup_schedules(request: &BackupScheduleRequest) -> Option<Descript
         return None;
     };
     let named = |action| match subject {
-        BackupSubject::Disk(name) => Description::new(action, Target::DiskNamed(name.clone())),
+        BackupSubject::Disk(name) | BackupSubject::Second(name) => {
+            Description::new(action, Target::DiskNamed(name.clone()))
+        }
         other => Description::named(action, other.to_string()),
     };
-    Some(match schedule {
-        None => named("backup-schedule.remove"),
-        Some(schedule) => named("backup-schedule.set")
-            .with("target", &schedule.target)
-            .with("every_ms", schedule.every_ms)
-            .given("keep_last", schedule.keep_last)
-            .given("keep_within_ms", schedule.keep_within_ms)
-            .flag("encrypt", schedule.encrypt)
-            .flag("skip_lost", schedule.skip_lost),
-    })
+    Some(
+        match schedule {
+            None => named("backup-schedule.remove"),
+            Some(schedule) => named("backup-schedule.set")
+                .with("target", &schedule.target)
+                .with("every_ms", schedule.every_ms)
+                .given("keep_last", schedule.keep_last)
+                .given("keep_within_ms", schedule.keep_within_ms)
+                .given("keep_tiers", tiers_text(schedule.keep_tiers()))
+                .flag("encrypt", schedule.encrypt)
+                .flag("skip_lost", schedule.skip_lost),
+        }
+        .flag("second", matches!(subject, BackupSubject::Second(_))),
+    )
+}
+
+fn tiers_text(tiers: hedgerow_protocol::KeepTiers) -> Option<String> {
+    let counts = tiers.shown().map(|(name, count)| format!("{name}:{count}"));
+    (!tiers.is_empty()).then(|| Vec::from_iter(counts).join(","))
 }
 
 /// Of the requests of one walk, only the first is described.
@@ -419,6 +430,10 @@ fn describe_snapshots(request: &SnapshotRequest) -> Option<Description> {
         R::SetSchedule { disk, schedule, .. } => on_disk("disk.schedule", disk)
             .limit("every_ms", schedule.map(|schedule| schedule.every_ms))
             .given("keep_ms", schedule.map(|schedule| schedule.keep_ms)),
+        R::SetTieredSchedule { disk, schedule, tiers, .. } => on_disk("disk.schedule", disk)
+            .with("every_ms", schedule.every_ms)
+            .with("keep_ms", schedule.keep_ms)
+            .given("keep_tiers", tiers_text(*tiers)),
         R::Write { disk, .. } | R::Fill { disk, .. } => on_disk("disk.write", disk),
         R::RenewGrants { disk, .. } => on_disk("disk.pause", disk),
         R::List { .. } | R::Show { .. } | R::Space { .. } | R::Family { .. } | R::Diff { .. }
@@ -454,6 +469,8 @@ fn describe_buckets(request: &BucketRequest) -> Option<Description> {
             .with("size_bytes", object.content.size)
             .with("key", &object.key),
         R::DeleteObject { bucket, key } => on_bucket("object.delete", bucket).with("key", key),
+        R::Versions(request) => return super::versions::describe(request),
+        R::Import { bucket, .. } => on_bucket("bucket.import", bucket),
         R::CreateKey(new) => describe_new_key(new),
         R::Configure { bucket, change } => describe_change(on_bucket("bucket.set", bucket), change),
         R::Destinations(request) => return describe_destinations(request),

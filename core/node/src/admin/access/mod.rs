@@ -10,6 +10,7 @@ mod issued;
 mod owners;
 mod roles;
 mod tokens;
+mod versions;
 
 use std::sync::Arc;
 

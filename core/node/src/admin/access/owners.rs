@@ -10,7 +10,7 @@ use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     AccessRequest, AdminRequest, BucketRequest, BucketTransfer, CreateToken, DamageRequest,
     DiskEntry, DiskRecord, Edit, LEVEL_SAFE_DEFAULTS, MirrorId, MirrorRequest, PkiRequest,
-    Principal, Role, SnapshotRequest, TenancyRequest, TokenGrant, TrashRequest,
+    Principal, Role, SnapshotRequest, TenancyRequest, TokenGrant, TrashRequest, VersionRequest,
 };
 
 use super::{Access, Target};
@@ -84,6 +84,12 @@ fn of_buckets(request: &BucketRequest) -> Option<Subject> {
         R::SetQuota { bucket, .. } | R::Delete { bucket, .. } | R::PutObject { bucket, .. }
         | R::DeleteObject { bucket, .. } | R::Configure { bucket, .. } =>
             Some(Subject::Disk(bucket.disk)),
+        R::Import { bucket, .. } => Some(Subject::Disk(bucket.disk)),
+        R::Versions(request) => match &**request {
+            VersionRequest::Read { bucket, .. } | VersionRequest::Restore { bucket, .. } =>
+                Some(Subject::Disk(bucket.disk)),
+            VersionRequest::List { .. } => None,
+        },
         R::ReadObject { name, .. } => Some(Subject::DiskNamed(name.clone())),
         R::CreateKey(new) =>
             Some(Subject::Given { name: new.name.clone(), tenant: new.tenant.clone() }),

@@ -264,6 +264,7 @@ fn allowed_snapshots(request: &SnapshotRequest) -> Allowed {
         | R::Clone(_)
         | R::Flatten { .. }
         | R::SetSchedule { .. }
+        | R::SetTieredSchedule { .. }
         | R::Read { .. }
         | R::FindUnreadable { .. }
         | R::Write { .. }
@@ -290,9 +291,8 @@ fn allowed_backup_schedules(request: &BackupScheduleRequest) -> Allowed {
     use BackupScheduleRequest as R;
     match request {
         R::List(_) => Allowed::Viewers,
-        R::Set(BackupSubject::Disk(_), _) | R::Preview(BackupSubject::Disk(_), _) => {
-            Allowed::Operators
-        }
+        R::Set(BackupSubject::Disk(_) | BackupSubject::Second(_), _)
+        | R::Preview(BackupSubject::Disk(_) | BackupSubject::Second(_), _) => Allowed::Operators,
         R::Set(..)
         | R::Preview(..)
         | R::Lease
@@ -335,6 +335,7 @@ fn allowed_buckets(request: &BucketRequest) -> Allowed {
         | R::Configure { .. }
         | R::Delete { .. }
         | R::ListObjects { .. }
+        | R::Versions(_)
         | R::ReadObject { .. }
         | R::BeginUpload { .. }
         | R::PutObject { .. }
@@ -343,6 +344,8 @@ fn allowed_buckets(request: &BucketRequest) -> Allowed {
         | R::DeleteKey { .. } => Allowed::OperatorsAndTenants,
         // A holder trusts the rows that it is given.
         R::Transfer(_) => Allowed::Operators,
+        // Its writes are not under a tenant's speed limits.
+        R::Import { .. } => Allowed::Operators,
     }
 }
 

@@ -16,7 +16,7 @@ use hedgerow_protocol::{
 
 use super::Backups;
 use crate::admin::cluster::GROUP_TIMEOUT;
-use crate::admin::lookup::{BACKUP_SCHEDULES, schedule_key};
+use crate::admin::lookup::{BACKUP_SCHEDULES, schedule_keys};
 use crate::control::AdminError;
 
 pub(super) const JOBS: RecordTable = RecordTable::BACKUP_JOBS;
@@ -50,6 +50,18 @@ pub(in crate::admin) struct ScheduledBackups {
     orphans: Vec<(RecordTable, Vec<u8>)>,
 }
 
+impl ScheduledBackups {
+    /// Takes the schedules that no disk has: those of classes, and orphans.
+    fn add_unclaimed(&mut self, schedules: BTreeMap<Vec<u8>, BackupScheduleRecord>) {
+        for (key, schedule) in schedules {
+            match key.strip_prefix(CLASS_PREFIX).map(String::from_utf8_lossy) {
+                Some(name) => (self.schedules).push((BackupSubject::Class(name.into()), schedule)),
+                None => self.orphans.push((BACKUP_SCHEDULES, key)),
+            }
+        }
+    }
+}
+
 impl Backups {
     pub(in crate::admin) async fn reply_on_backup_schedules(
         &self,
@@ -77,6 +89,8 @@ impl Backups {
                     all.jobs.retain(|job| job.subject == subject);
                     all.schedules.retain(|(own, _)| *own == subject);
                 }
+                // The command line of 1.0.0 cannot decode their subject, and their jobs show them.
+                (all.schedules).retain(|(own, _)| !matches!(own, BackupSubject::Second(_)));
                 let (now, schedules, jobs) = (self.backup_time(), all.schedules, all.jobs);
                 Ok(BackupScheduleReply::Listed {
                     now,
@@ -133,13 +147,14 @@ impl Backups {
         let is_full = records.len() as u64 >= RECORDS_MAX;
         // Last, so that a record without a disk is that of a deleted one.
         let listed = self.groups.disk_entries(None, GROUP_TIMEOUT).await?;
-        let disks = listed.entries.into_iter().map(|entry| {
+        let disks = listed.entries.into_iter().flat_map(|entry| {
             let is_filled = !is_unfinished(&entry.record.description);
             let class = entry.labels().class.filter(|_| is_filled);
             let is_encrypted = entry.record.policy.encryption != Encryption::None;
-            let subject = BackupSubject::Disk(entry.record.name);
-            let key = schedule_key(entry.record.disk);
-            (key, subject, class, is_encrypted)
+            let ([first, second], name) = (schedule_keys(entry.record.disk), entry.record.name);
+            let subject = BackupSubject::Disk(name.clone());
+            let second = (second, BackupSubject::Second(name), None, is_encrypted);
+            [(first, subject, class, is_encrypted), second]
         });
         let metadata = (METADATA_KEY.to_vec(), BackupSubject::Metadata, None, true);
         for (key, subject, class, is_encrypted) in std::iter::once(metadata).chain(disks) {
@@ -168,20 +183,16 @@ impl Backups {
             });
             all.jobs.push(BackupJob {
                 key,
-                subject,
+                subject: match subject {
+                    BackupSubject::Second(name) => BackupSubject::Disk(name),
+                    other => other,
+                },
                 class,
                 schedule,
                 record,
             });
         }
-        for (key, schedule) in schedules {
-            match key.strip_prefix(CLASS_PREFIX).map(String::from_utf8_lossy) {
-                Some(name) => all
-                    .schedules
-                    .push((BackupSubject::Class(name.into()), schedule)),
-                None => all.orphans.push((BACKUP_SCHEDULES, key)),
-            }
-        }
+        all.add_unclaimed(schedules);
         (all.orphans).extend(records.into_keys().map(|key| (JOBS, key)));
         self.lookup.spare_trashed(&mut all.orphans).await?;
         all.schedules.sort_by(|one, other| one.0.cmp(&other.0));

@@ -7,13 +7,13 @@ use hedgerow_admin::{BackupSchedule, ScheduledBackup, etag};
 use hedgerow_env::WallTime;
 use hedgerow_protocol::{
     BackupForecast, BackupJob, BackupJobRecord, BackupPreview, BackupScheduleRecord,
-    BackupScheduleReply, BackupSubject, Expectation, RefusalKind,
+    BackupScheduleReply, BackupSubject, Expectation, LEVEL_SAFE_DEFAULTS, RefusalKind,
+    TAG_BACKUP_TIERS,
 };
 
 use super::Backups;
 use super::schedules::{JOBS, METADATA_KEY, class_key};
-use crate::admin::cluster::check_extensions;
-use crate::admin::lookup::{BACKUP_SCHEDULES, schedule_key};
+use crate::admin::lookup::{BACKUP_SCHEDULES, schedule_keys};
 use crate::control::AdminError;
 
 /// The disks that a preview names, so that its sentence stays readable.
@@ -34,15 +34,6 @@ fn check_retention(
     }
 }
 
-/// Whether `job` follows the schedule of `subject`.
-fn follows(job: &BackupJob, subject: &BackupSubject) -> bool {
-    match (&job.class, subject) {
-        (Some(class), BackupSubject::Class(name)) => class == name,
-        (Some(_), _) => false,
-        (None, _) => job.subject == *subject,
-    }
-}
-
 impl Backups {
     /// Refuses what cannot be set, or with `None` be removed. Returns the key of the subject's
     /// schedule, and what is stored there.
@@ -51,9 +42,13 @@ impl Backups {
         subject: &BackupSubject,
         schedule: Option<&BackupScheduleRecord>,
     ) -> Result<(Vec<u8>, Option<BackupScheduleRecord>), AdminError> {
+        let is_second = matches!(subject, BackupSubject::Second(_));
         let key = match subject {
             BackupSubject::Metadata => METADATA_KEY.to_vec(),
-            BackupSubject::Disk(name) => schedule_key(self.lookup.find(name).await?.disk),
+            BackupSubject::Disk(name) | BackupSubject::Second(name) => {
+                let [first, second] = schedule_keys(self.lookup.find(name).await?.disk);
+                if is_second { second } else { first }
+            }
             // Disks keep the name of a class that is deleted, and so its schedule.
             BackupSubject::Class(name) if schedule.is_none() => class_key(name),
             BackupSubject::Class(name) => class_key(&self.lookup.class_named(name).await?.name),
@@ -63,7 +58,13 @@ impl Backups {
             .record::<BackupScheduleRecord>(BACKUP_SCHEDULES, &key)
             .await?;
         if let Some(schedule) = schedule {
-            check_extensions(&schedule.extensions)?;
+            (schedule.extensions.check(&[TAG_BACKUP_TIERS]))
+                .map_err(|it| AdminError::Refused(RefusalKind::NEEDS_UPGRADE, it.to_string()))?;
+            // A node of 1.0.0 would expire what tiers keep, and delete a second schedule.
+            if is_second || !schedule.keep_tiers().is_empty() {
+                self.cluster.check_level(LEVEL_SAFE_DEFAULTS).await?;
+            }
+            self.check_targets_differ(subject, &schedule.target).await?;
             schedule.check().map_err(AdminError::invalid)?;
             check_retention(schedule, stored.as_ref())?;
             self.backup_target(&schedule.target).await?;
@@ -75,6 +76,34 @@ impl Backups {
             return Err(AdminError::Refused(RefusalKind::NOT_FOUND, text));
         }
         Ok((key, stored))
+    }
+
+    /// Refuses to back a disk up to one target by both of its schedules.
+    async fn check_targets_differ(
+        &self,
+        subject: &BackupSubject,
+        target: &str,
+    ) -> Result<(), AdminError> {
+        let (BackupSubject::Disk(name) | BackupSubject::Second(name)) = subject else {
+            return Ok(());
+        };
+        let is_second = |subject: &BackupSubject| matches!(subject, BackupSubject::Second(_));
+        let is_other = |job: &BackupJob| {
+            job.subject == BackupSubject::Disk(name.clone())
+                && is_second(&job.owner()) != is_second(subject)
+        };
+        let mut others = self
+            .scheduled_backups()
+            .await?
+            .jobs
+            .into_iter()
+            .filter(is_other);
+        match others.any(|job| job.schedule.target == target) {
+            true => Err(AdminError::invalid(format!(
+                "the other schedule of {name} has the target {target}: change that one"
+            ))),
+            false => Ok(()),
+        }
     }
 
     /// The subject's own schedule. It is refused as not found if there is none.
@@ -124,7 +153,7 @@ impl Backups {
 
     async fn resume_expiries(&self, subject: &BackupSubject) -> Result<(), AdminError> {
         let mut jobs = self.scheduled_backups().await?.jobs;
-        jobs.retain(|job| follows(job, subject) && job.is_expiry_paused());
+        jobs.retain(|job| job.owner() == *subject && job.is_expiry_paused());
         for job in jobs {
             let resume = |present: Option<BackupJobRecord>| {
                 Ok(present.map(|record| {
@@ -156,7 +185,7 @@ impl Backups {
             .scheduled_backups_with(Some((key, proposed)))
             .await?
             .jobs;
-        jobs.retain(|job| follows(job, subject));
+        jobs.retain(|job| job.owner() == *subject);
         let paused = (jobs.iter()).filter(|job| stored.is_some() && job.is_expiry_paused());
         let resumes = Vec::from_iter(paused.take(RESUMED_MAX).map(|job| job.subject.to_string()));
         let now = self.backup_time();

@@ -36,7 +36,9 @@ fn without_secrets(mut target: BackupTargetRecord) -> BackupTargetRecord {
 fn still_scheduled(subject: &BackupSubject, name: &str) -> String {
     let argument = match subject {
         BackupSubject::Metadata => "--metadata".into(),
-        BackupSubject::Disk(disk) => disk.clone(),
+        BackupSubject::Disk(disk) | BackupSubject::Second(disk) => {
+            format!("{disk} --target {name}")
+        }
         BackupSubject::Class(class) => format!("--class {class}"),
     };
     format!(

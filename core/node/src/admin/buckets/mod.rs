@@ -5,11 +5,13 @@
 
 mod create;
 mod destinations;
+mod import;
 mod keys;
 mod objects;
 mod settings;
 mod status;
 mod transfer;
+mod versions;
 
 use std::sync::Arc;
 
@@ -47,6 +49,8 @@ pub(super) struct Buckets {
     snapshots: Arc<Snapshots>,
     kms: Arc<Kms>,
     webhooks: Webhooks,
+    restores: versions::RunningRestores,
+    bodies: import::ImportedBodies,
 }
 
 /// What [`Buckets`] is built from.
@@ -78,6 +82,8 @@ impl Buckets {
             snapshots: Arc::clone(parts.snapshots),
             kms: Arc::clone(parts.kms),
             webhooks: parts.webhooks,
+            restores: <_>::default(),
+            bodies: <_>::default(),
         })
     }
 
@@ -109,19 +115,18 @@ impl Buckets {
                 bucket,
                 bytes,
                 objects,
-            } => {
-                let entry = self.lookup.bucket_seen(owner, &bucket).await?;
-                self.set_bucket_quota(&entry, &bytes, &objects, expected)
-                    .await?;
-                BucketReply::Status(Box::new(self.bucket_status(principal, entry).await))
-            }
+            } => (self.change_quotas(principal, &bucket, [bytes, objects], expected)).await?,
             R::Delete { bucket, force } => {
                 self.delete_bucket(principal, &bucket, force)
                     .boxed()
                     .await?;
                 BucketReply::Done
             }
-            R::ListObjects { name, range } => self.list_objects(owner, &name, range).await?,
+            R::ListObjects { name, range } => self.list_objects(owner, &name, range, false).await?,
+            R::Versions(request) => self.answer_versions(principal, *request).boxed().await?,
+            R::Import { bucket, step } => {
+                BucketReply::Imported(self.import(principal, &bucket, *step).boxed().await?)
+            }
             R::PutObject {
                 bucket,
                 object,
@@ -147,6 +152,19 @@ impl Buckets {
                     .await?
             }
         })
+    }
+
+    async fn change_quotas(
+        &self,
+        principal: &Principal,
+        seen: &BucketRef,
+        [bytes, objects]: [hedgerow_protocol::Edit<u64>; 2],
+        expected: &Expectation,
+    ) -> Result<BucketReply, AdminError> {
+        let entry = self.lookup.bucket_seen(principal.tenant(), seen).await?;
+        (self.set_bucket_quota(&entry, &bytes, &objects, expected)).await?;
+        let status = self.bucket_status(principal, entry).await;
+        Ok(BucketReply::Status(Box::new(status)))
     }
 
     async fn page_buckets(

@@ -31,6 +31,7 @@ impl Buckets {
         owner: Option<TenantId>,
         name: &str,
         range: ListRange,
+        versions: bool,
     ) -> Result<BucketReply, AdminError> {
         if !(1..=LISTED_MAX).contains(&range.limit) {
             let text = format!("limit {}: use 1 to {LISTED_MAX}", range.limit);
@@ -43,7 +44,7 @@ impl Buckets {
                  {OBJECT_KEY_BYTES_MAX} bytes"
             )));
         }
-        let (entry, versions) = (self.lookup.bucket_named(owner, name).await?, false);
+        let entry = self.lookup.bucket_named(owner, name).await?;
         let action = ObjectAction::List { range, versions };
         match self
             .holders
@@ -103,9 +104,14 @@ impl Buckets {
 
 /// Has the change's events name the caller.
 fn attributed(change: ObjectChange, caller: &Principal) -> ObjectAction {
-    let mut origin = Box::<EventOrigin>::default();
+    let origin = Box::new(origin_of(caller));
+    ObjectAction::Attributed { change, origin }
+}
+
+pub(super) fn origin_of(caller: &Principal) -> EventOrigin {
+    let mut origin = EventOrigin::default();
     let source = caller.source.parse::<std::net::SocketAddr>();
     origin.address = source.map_or_else(|_| caller.source.clone(), |it| it.ip().to_string());
     origin.principal.clone_from(&caller.name);
-    ObjectAction::Attributed { change, origin }
+    origin
 }

@@ -7,7 +7,7 @@ use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{AdminReply, BackupJobRecord, DiskEntry, RecordTable, RootCommand};
 
 use super::Disks;
-use crate::admin::lookup::{refuse_unfinished, schedule_key};
+use crate::admin::lookup::{refuse_unfinished, schedule_keys};
 use crate::control::AdminError;
 
 impl Disks {
@@ -77,9 +77,10 @@ impl Disks {
             record.iter_mut().for_each(BackupJobRecord::pause_expiry);
             Ok(record)
         };
-        let key = schedule_key(disk);
-        let pausing = (self.cluster).update_record(RecordTable::BACKUP_JOBS, &key, pause);
-        drop(pausing.await);
+        for key in schedule_keys(disk) {
+            let pausing = (self.cluster).update_record(RecordTable::BACKUP_JOBS, &key, pause);
+            drop(pausing.await);
+        }
     }
 
     /// Refuses a disk that a host or an import uses, and has an idle holder release it.

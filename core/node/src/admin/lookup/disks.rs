@@ -34,8 +34,10 @@ pub(in crate::admin) fn owns(owner: Option<TenantId>, record: &DiskRecord) -> bo
     owner.is_none_or(|owner| owner == record.tenant) || active(Mutant::TenantNotConfined)
 }
 
-pub(in crate::admin) fn schedule_key(disk: VirtualDiskId) -> Vec<u8> {
-    [&b"d"[..], &disk.0.to_be_bytes()].concat()
+/// The keys of a disk's first and second schedule, and of their jobs.
+pub(in crate::admin) fn schedule_keys(disk: VirtualDiskId) -> [Vec<u8>; 2] {
+    let second = [hedgerow_protocol::SECOND_SCHEDULE_KEY];
+    [&b"d"[..], &second].map(|table| [table, &disk.0.to_be_bytes()].concat())
 }
 
 impl Lookup {
@@ -134,11 +136,11 @@ impl Lookup {
         &self,
         entry: &DiskEntry,
     ) -> Result<DiskSettings, AdminError> {
-        let key = schedule_key(entry.record.disk);
-        let (schedule, _) = self
-            .cluster
-            .record::<BackupScheduleRecord>(BACKUP_SCHEDULES, &key)
-            .await?;
-        Ok(DiskSettings::from(entry).with_backup_schedule(schedule.is_some()))
+        let mut has_schedule = false;
+        for key in schedule_keys(entry.record.disk) {
+            let reading = (self.cluster).record::<BackupScheduleRecord>(BACKUP_SCHEDULES, &key);
+            has_schedule |= reading.await?.0.is_some();
+        }
+        Ok(DiskSettings::from(entry).with_backup_schedule(has_schedule))
     }
 }

@@ -9,7 +9,7 @@ use hedgerow_protocol::{
 };
 
 use super::Lookup;
-use super::disks::schedule_key;
+use super::disks::schedule_keys;
 use crate::admin::cluster::GROUP_TIMEOUT;
 use crate::control::{AdminError, unexpected_answer};
 
@@ -97,13 +97,14 @@ impl Lookup {
         }
         // The trash first, so that a disk which is undeleted meanwhile is in one of the lists.
         let trashed = self.trash(&TrashFilter::All).await?.into_iter();
-        let trashed = BTreeSet::from_iter(trashed.map(|entry| schedule_key(entry.record.id.disk)));
+        let trashed =
+            BTreeSet::from_iter(trashed.flat_map(|entry| schedule_keys(entry.record.id.disk)));
         orphans.retain(|(_, key)| !trashed.contains(key));
         if orphans.is_empty() {
             return Ok(());
         }
         let live = self.disks().await?.into_iter();
-        let live = BTreeSet::from_iter(live.map(|record| schedule_key(record.disk)));
+        let live = BTreeSet::from_iter(live.flat_map(|record| schedule_keys(record.disk)));
         // The job of a live disk is an orphan too once it has no schedule.
         orphans
             .retain(|(table, key)| *table != RecordTable::BACKUP_SCHEDULES || !live.contains(key));

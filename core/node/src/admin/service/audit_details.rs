@@ -148,8 +148,17 @@ impl AdminService {
                 AdminRequest::Snapshots(SnapshotRequest::SetSchedule { schedule, .. }),
                 Some(disk),
             ) => {
-                let before = disk.ancestry().schedule.map(SnapshotSchedule::from);
-                (json!(before), json!(schedule.map(SnapshotSchedule::from)))
+                let after = schedule.map(|it| SnapshotSchedule::new(it, <_>::default()));
+                (json!(SnapshotSchedule::of(&disk.ancestry())), json!(after))
+            }
+            (
+                AdminRequest::Snapshots(SnapshotRequest::SetTieredSchedule {
+                    schedule, tiers, ..
+                }),
+                Some(disk),
+            ) => {
+                let after = SnapshotSchedule::new(*schedule, *tiers);
+                (json!(SnapshotSchedule::of(&disk.ancestry())), json!(after))
             }
             (AdminRequest::BackupSchedules(request), _) => {
                 let BackupScheduleRequest::Set(subject, Some(new)) = &**request else {

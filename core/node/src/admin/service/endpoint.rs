@@ -17,8 +17,9 @@ use hedgerow_env::{
 };
 use hedgerow_net::{Caller, GroupClient, Message, Origin, Refusal, RefusalCode, Service};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, BucketRequest, BucketTransfer, KmsReply, KmsRequest, PkiRequest,
-    Principal, RecoveryRequest, Role, SnapshotRequest, TRANSFER_BYTES_MAX, decode, encode,
+    AdminReply, AdminRequest, BucketRequest, BucketTransfer, ImportStep, KmsReply, KmsRequest,
+    PkiRequest, Principal, RecoveryRequest, Role, SnapshotRequest, TRANSFER_BYTES_MAX, decode,
+    encode,
 };
 use tokio::sync::oneshot;
 
@@ -379,7 +380,7 @@ fn is_unchecked_upgrade(request: &AdminRequest, version: u16) -> bool {
         )
 }
 
-/// Only a write may exceed the limit, by its data, and a page of a dump. A caller without a certificate has none to make,
+/// Only a write may exceed the limit, by its data, a list of parts, and a page of a dump. A caller without a certificate has none to make,
 /// so its request is not even decoded.
 fn is_too_large(origin: Option<&Origin>, request: &[u8]) -> bool {
     let excess = request.len().saturating_sub(REQUEST_BYTES_MAX);
@@ -398,6 +399,10 @@ fn is_too_large(origin: Option<&Origin>, request: &[u8]) -> bool {
         Some(AdminRequest::Buckets(BucketRequest::Transfer(transfer))) => {
             !matches!(*transfer, BucketTransfer::Restore { data, .. } if data.len() >= excess)
         }
+        Some(AdminRequest::Buckets(BucketRequest::Import { step, .. })) => match *step {
+            ImportStep::Write { data, .. } => data.len() < excess,
+            other => !matches!(other, ImportStep::Complete { .. }),
+        },
         _ => true,
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use hedgerow_env::{Instant, VirtualDiskId};
 use hedgerow_protocol::{
     AdminReply, AdminRequest, BucketRequest, BucketTransfer, Expectation, Principal,
-    SnapshotRequest,
+    SnapshotRequest, VersionChoice, VersionRequest,
 };
 
 use super::AdminService;
@@ -24,8 +24,13 @@ const WINDOW: Duration = Duration::from_secs(600);
 const WINDOWS_MAX: usize = 4096;
 const LOCK: &str = "no panic under this lock";
 
-/// The principal, the action and the disk.
-type TransferKey = (String, &'static str, VirtualDiskId);
+/// The principal, the action, the disk, and the version of an object that is read.
+type TransferKey = (
+    String,
+    &'static str,
+    VirtualDiskId,
+    Option<(String, VersionChoice)>,
+);
 
 /// The transfers that this node has audited of late.
 #[derive(Debug, Default)]
@@ -77,6 +82,11 @@ pub(super) fn transferred_disk(request: &AdminRequest) -> Option<VirtualDiskId> 
         AdminRequest::Snapshots(
             SnapshotRequest::Write { disk, .. } | SnapshotRequest::Fill { disk, .. },
         ) => Some(*disk),
+        AdminRequest::Buckets(BucketRequest::Import { bucket, .. }) => Some(bucket.disk),
+        AdminRequest::Buckets(BucketRequest::Versions(request)) => match &**request {
+            VersionRequest::Read { bucket, .. } => Some(bucket.disk),
+            _ => None,
+        },
         AdminRequest::Buckets(BucketRequest::Transfer(transfer)) => match &**transfer {
             BucketTransfer::Read { snapshot, .. } | BucketTransfer::ReadRows { snapshot, .. } => {
                 Some(snapshot.id.disk)
@@ -84,6 +94,16 @@ pub(super) fn transferred_disk(request: &AdminRequest) -> Option<VirtualDiskId> 
             BucketTransfer::Restore { bucket, .. } => Some(bucket.disk),
             BucketTransfer::Diff { .. } | BucketTransfer::Create { .. } => None,
         },
+        _ => None,
+    }
+}
+
+fn object_of(request: &AdminRequest) -> Option<(String, VersionChoice)> {
+    let AdminRequest::Buckets(BucketRequest::Versions(request)) = request else {
+        return None;
+    };
+    match &**request {
+        VersionRequest::Read { key, version, .. } => Some((key.clone(), *version)),
         _ => None,
     }
 }
@@ -97,7 +117,12 @@ impl AdminService {
         (disk, description, subjects): (VirtualDiskId, Description, Subjects),
         allowed: Result<(), AdminError>,
     ) -> Result<AdminReply, AdminError> {
-        let key = (principal.name.clone(), description.action, disk);
+        let key = (
+            principal.name.clone(),
+            description.action,
+            disk,
+            object_of(&request),
+        );
         let window = self.audited_transfers.window(key, self.env.now());
         let (mut is_recorded, mut recorded) = (window.is_recorded.lock().await, None);
         if !*is_recorded {
@@ -168,7 +193,8 @@ mod tests {
     fn a_window_ends_and_is_for_one_principal_action_and_disk() {
         let (audited, start) = (AuditedTransfers::default(), Instant::default());
         let window = |name: &str, action, disk, after: Duration| {
-            audited.window((name.into(), action, VirtualDiskId(disk)), start + after)
+            let key = (name.into(), action, VirtualDiskId(disk), None);
+            audited.window(key, start + after)
         };
         let (first, soon) = (window("ana", "read", 1, Duration::ZERO), WINDOW / 2);
         assert!(Arc::ptr_eq(&first, &window("ana", "read", 1, soon)));

@@ -4,8 +4,8 @@
 
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskEntry, DiskRecord, RootCommand, Schedule, SnapshotCommand, SnapshotId, SnapshotRef,
-    SnapshotReply, check_snapshot_name,
+    DiskEntry, DiskRecord, KeepTiers, LEVEL_SAFE_DEFAULTS, RootCommand, Schedule, SnapshotCommand,
+    SnapshotId, SnapshotRef, SnapshotReply, check_snapshot_name,
 };
 
 use super::{Snapshots, report};
@@ -59,15 +59,27 @@ impl Snapshots {
         owner: Option<TenantId>,
         (name, disk): (&str, VirtualDiskId),
         revision: u64,
-        schedule: Option<Schedule>,
+        (schedule, tiers): (Option<Schedule>, KeepTiers),
     ) -> Result<SnapshotReply, AdminError> {
         (schedule.iter().try_for_each(Schedule::check)).map_err(AdminError::invalid)?;
         let entry = self.lookup.entry_called(owner, (name, disk)).await?;
-        let command = RootCommand::Snapshots(SnapshotCommand::SetSchedule {
-            disk,
-            owner,
-            revision,
-            schedule,
+        let command = RootCommand::Snapshots(match schedule.filter(|_| !tiers.is_empty()) {
+            Some(schedule) => {
+                self.cluster.check_level(LEVEL_SAFE_DEFAULTS).await?;
+                SnapshotCommand::SetTieredSchedule {
+                    disk,
+                    owner,
+                    revision,
+                    schedule,
+                    tiers,
+                }
+            }
+            None => SnapshotCommand::SetSchedule {
+                disk,
+                owner,
+                revision,
+                schedule,
+            },
         });
         let record = self.cluster.disk_command(command).await?;
         Ok(self.reply_changed(record, &entry).await)

@@ -157,7 +157,9 @@ impl Snapshots {
             R::Clone(new) => self.clone_disk(owner, &new).await,
             R::Flatten { name, disk } => self.begin_flatten(owner, (&name, disk)).await,
             R::SetSchedule { name, disk, revision, schedule } =>
-                self.set_schedule(owner, (&name, disk), revision, schedule).await,
+                self.set_schedule(owner, (&name, disk), revision, (schedule, <_>::default())).await,
+            R::SetTieredSchedule { name, disk, revision, schedule, tiers } =>
+                self.set_schedule(owner, (&name, disk), revision, (Some(schedule), tiers)).await,
             R::Write { name, disk, offset, data } =>
                 self.write_disk(owner, (&name, disk), (offset, data), Writing::Plain).await,
             R::Fill { name, disk, offset, data } =>

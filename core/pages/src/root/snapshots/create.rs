@@ -186,5 +186,9 @@ fn add(
     summary.ancestry.snapshots += 1;
     summary.last_create = (new.nonce, record.generation);
     summary.write(state, record)?;
+    if new.is_scheduled {
+        super::tiers::review(state, disk, true)?;
+        snapshot = rows::snapshot(state, id)?.unwrap_or(snapshot);
+    }
     Ok(snapshot)
 }

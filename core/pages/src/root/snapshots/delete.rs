@@ -35,7 +35,10 @@ pub(super) fn delete(
         check_owner(&disk, owner)?;
         check_tenant_may_lift(state, &disk, &snapshot, owner, |_| true)?;
         check_deletable(state, &disk, &snapshot, force)?;
-        remove(state, &disk, snapshot)?;
+        if remove(state, &disk, snapshot)?.kept_by().is_kept() {
+            // An earlier snapshot is now the last of its period.
+            super::tiers::review(state, disk.disk, false)?;
+        }
         reclaim::advance(state, index, disk.disk)?;
     }
     Ok(RootOutcome::Done)

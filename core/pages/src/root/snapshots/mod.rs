@@ -5,7 +5,8 @@
 //! `keys` and `rows` are the tables; `heirs` tells the shards when a disk's readers change;
 //! `recovery` serves the recovery of a cluster.
 //!
-//! Invariants: no command reads more than a bounded number of snapshots; a disk without a
+//! Invariants: no command reads more than a bounded number of snapshots, but `tiers` reads all that a
+//! schedule has left; a disk without a
 //! [`rows::Summary`] behaves as at level 4; a snapshot's chain of views never changes; nothing that
 //! a clone may read is pruned or dropped.
 //! Does not: know the time, or talk to shards (`drivers/history.rs` does).
@@ -23,12 +24,13 @@ pub(super) mod recovery;
 pub(super) mod revert;
 mod rows;
 mod schedule;
+mod tiers;
 pub(crate) mod work;
 
 use hedgerow_env::{TenantId, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskRecord, DiskState, RefusalKind, RootOutcome, SnapshotCommand, SnapshotId, SnapshotOutcome,
-    SnapshotRecord,
+    DiskRecord, DiskState, KeepTiers, RefusalKind, RootOutcome, SnapshotCommand, SnapshotId,
+    SnapshotOutcome, SnapshotRecord,
 };
 
 pub(super) use self::delete::{resume_expiry, review_newest_scheduled};
@@ -93,7 +95,17 @@ pub(super) fn apply(
             owner,
             revision,
             schedule,
-        } => schedule::set(state, *disk, *owner, *revision, *schedule),
+        } => {
+            let tiers = KeepTiers::default();
+            schedule::set(state, *disk, *owner, *revision, (*schedule, tiers))
+        }
+        C::SetTieredSchedule {
+            disk,
+            owner,
+            revision,
+            schedule,
+            tiers,
+        } => schedule::set(state, *disk, *owner, *revision, (Some(*schedule), *tiers)),
         C::Expire { now } => delete::expire(state, index, *now),
         C::Sweep => reclaim::sweep(state, index),
     }

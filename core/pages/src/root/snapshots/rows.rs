@@ -1,5 +1,6 @@
 //! Typed reads and writes of the tables in [`super::keys`].
 
+use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{Generation, VirtualDiskId, WallTime, WriterId};
 use hedgerow_protocol::{
     DiskAncestry, DiskRecord, DiskState, Retention, SnapshotId, SnapshotRecord, WriterGap, encode,
@@ -224,6 +225,7 @@ pub(super) fn write_snapshot(
     if let Some(time) = record.expires {
         let is_kept = record.is_deleted
             || !record.holds.is_empty()
+            || record.kept_by().is_kept() && !active(Mutant::KeptSnapshotExpires)
             || is_newest_scheduled(state, id)?
             || is_revert_source(state, id)?;
         set(state, &keys::expiry(time, id), !is_kept)?;

@@ -4,7 +4,9 @@
 
 use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{TenantId, VirtualDiskId, WallTime};
-use hedgerow_protocol::{RootOutcome, RootRefusal, Schedule, SnapshotAnswer, encode};
+use hedgerow_protocol::{
+    KeepTiers, RootOutcome, RootRefusal, Schedule, SnapshotAnswer, TIERED_SNAPSHOTS_MAX, encode,
+};
 
 use super::rows::{self, Summary, Timer};
 use super::{delete, keys, live_disk};
@@ -35,16 +37,18 @@ pub(super) fn set(
     disk: VirtualDiskId,
     owner: Option<TenantId>,
     revision: u64,
-    schedule: Option<Schedule>,
+    (schedule, tiers): (Option<Schedule>, KeepTiers),
 ) -> Result<RootOutcome, Stop> {
     if let Some(schedule) = &schedule {
         schedule.check().map_err(invalid)?;
+        tiers.check_for_snapshots(schedule).map_err(invalid)?;
     }
     let record = disks::ready(state, disk)?;
     tenancy::check_owner(&record, owner)?;
     let mut row = options::read(state, disk)?;
     let mut summary = Summary::read(state, disk)?;
-    let is_unchanged = summary.ancestry.schedule == schedule;
+    let is_unchanged =
+        (summary.ancestry.schedule, summary.ancestry.keep_tiers()) == (schedule, tiers);
     if row.revision != revision {
         if is_unchanged && row.revision == revision.saturating_add(1) {
             return Ok(RootOutcome::Disk(record));
@@ -52,13 +56,23 @@ pub(super) fn set(
         let revision = row.revision;
         return Err(RootRefusal::OptionsChanged { revision }.into());
     }
+    let gains_tiers = !tiers.is_empty() && summary.ancestry.keep_tiers().is_empty();
+    if gains_tiers && summary.ancestry.snapshots > TIERED_SNAPSHOTS_MAX {
+        let text = format!(
+            "a disk with more than {TIERED_SNAPSHOTS_MAX} snapshots cannot have tiers: thin them \
+             out with `hedgerow snapshot expire` first"
+        );
+        return Err(invalid(text).into());
+    }
     row.revision = revision.saturating_add(1);
     state.put(&root::keys::options(disk), &encode(&row))?;
     if is_unchanged {
         return Ok(RootOutcome::Disk(record));
     }
     summary.ancestry.schedule = schedule;
+    summary.ancestry.set_keep_tiers(tiers);
     summary.write(state, &record)?;
+    super::tiers::review(state, disk, false)?;
     if let Some(Schedule { every_ms, .. }) = schedule {
         let newest = rows::newest(state, keys::SCHEDULED, disk)?;
         let newest = newest.map(|id| rows::snapshot(state, id)).transpose()?;

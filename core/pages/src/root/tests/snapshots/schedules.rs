@@ -165,3 +165,35 @@ fn expiry_goes_in_steps_and_passes_over_a_deleted_disk() {
     root.settle();
     assert_eq!(root.tables_in_use(), Vec::<u8>::new());
 }
+
+#[test]
+fn a_tier_keeps_a_snapshot_beyond_its_time_until_a_later_one_takes_its_place() {
+    const DAY: u64 = 86_400_000;
+    let (mut root, a) = cluster();
+    let daily = |revision, count| {
+        command(SnapshotCommand::SetTieredSchedule {
+            disk: a.disk,
+            owner: None,
+            revision,
+            schedule: SECOND,
+            tiers: hedgerow_protocol::KeepTiers([0, count, 0, 0, 0]),
+        })
+    };
+    assert_eq!(root.kind(daily(0, 5000)), RefusalKind::INVALID);
+    let [early, late] = [DAY, DAY + 1000].map(|time| root.scheduled(&a, time));
+    let [second, evening] = [2 * DAY, 2 * DAY + 1000].map(|time| root.scheduled(&a, time));
+    root.disk(daily(0, 3));
+    let third = root.scheduled(&a, 3 * DAY);
+    root.run(delete(evening));
+    assert_eq!(root.expire(9 * DAY), [early], "tiers count earlier ones");
+
+    root.disk(daily(1, 2));
+    assert_eq!(root.expire(9 * DAY), [], "not before the next snapshot");
+    root.scheduled(&a, 4 * DAY);
+    assert_eq!(root.expire(9 * DAY), [late, second]);
+
+    root.disk(set(&a, 2, Some(SECOND)));
+    let plain = root.scheduled(&a, 5 * DAY);
+    root.scheduled(&a, 6 * DAY);
+    assert_eq!(root.expire(9 * DAY), [plain], "{third:?} stays");
+}
