@@ -3,6 +3,7 @@
 //! An unknown key or a wrong value is refused with the file, the line, the key and the remedy, before
 //! anything is created. Does not: decide what is allowed beyond the syntax (`NodeConfig::check`).
 
+mod access_log;
 mod api;
 mod cache;
 mod exposure;
@@ -63,6 +64,8 @@ pub(crate) struct NodeFile {
     pub(crate) kms: Option<hedgerow_kms::Provider>,
     pub(crate) api: Option<crate::api::ApiOptions>,
     pub(crate) gateways: Vec<crate::gateway::GatewayOptions>,
+    /// `None` if it is turned off.
+    pub(crate) access_log: Option<crate::access_log::LogFiles>,
     pub(crate) disk_metrics: bool,
     pub(crate) performance: crate::production::Performance,
     #[cfg(feature = "testing")]
@@ -104,6 +107,8 @@ struct File {
     api: Option<api::ApiTable>,
     s3: Option<gateways::S3Table>,
     swift: Option<gateways::SwiftTable>,
+    #[serde(default)]
+    access_log: access_log::AccessLogTable,
     shards: Option<Spanned<u32>>,
     timing: Option<Timing>,
     tls: Option<TlsTable>,
@@ -355,6 +360,7 @@ fn parse_as(text: &str, directory: &Path, edit: fn(&mut File)) -> anyhow::Result
             .map(|table| api::resolve(&mut places, table, directory))
             .transpose()?,
         gateways: gateways::resolve(&mut places, (file.s3, file.swift), &node, directory)?,
+        access_log: access_log::resolve(&mut places, file.access_log, &data_directory)?,
         data_directory: data_directory.into(),
         disk_metrics: file.disk_metrics.unwrap_or(true),
         performance,

@@ -478,7 +478,7 @@ pub(crate) fn run(
             () = stop_signal() => return Ok(()),
         };
         let first = &nodes[0];
-        let mut gateways = Vec::new();
+        let mut gateways = objects::gateways(&directory);
         let serving = async {
             let disks = (size.0, &[&*file.iscsi, nbd, nfs, &*nvme.listen][..]);
             let (_api, endpoints, credentials) =
@@ -506,7 +506,7 @@ pub(crate) fn run(
             () = stop_signal() => {}
         }
         note("stopping");
-        gateway::stop(gateways).await;
+        gateways.stop().await;
         for node in &nodes {
             node.shutdown().await;
         }
@@ -557,26 +557,28 @@ async fn serve(
     options: &DevOptions,
     disks: (u64, &[&str]),
     directory: &Path,
-    gateways: &mut Vec<hedgerow_http::Server>,
+    gateways: &mut gateway::Gateways,
 ) -> anyhow::Result<(hedgerow_api::Server, Endpoints, Credentials)> {
     let first = &nodes[0];
     let asked = [(Gateway::S3, &options.s3), (Gateway::Swift, &options.swift)];
     for (gateway, address) in asked {
         if let Some(address) = address {
-            gateways.push(gateway.serve_at(first, address, options).await?);
+            gateway
+                .serve_at((first, gateways), address, options)
+                .await?;
         }
     }
     let api = web::serve(first, options.api.as_deref()).await?;
     let (mut endpoints, credentials) = make_ready(nodes, disks, directory).await?;
     for (gateway, address) in asked {
         if address.is_none() {
-            gateways.push(gateway.serve(first, options).await?);
+            gateway.serve((first, gateways), options).await?;
         }
     }
     let nfs = first.endpoints().remove("nfs");
     endpoints.insert("nfs", nfs.context("the NFS server does not listen")?);
     endpoints.insert("api", api.url());
-    endpoints.extend(gateways.iter().map(|one| (one.protocol(), one.url())));
+    endpoints.extend(gateways.endpoints());
     Ok((api, endpoints, credentials))
 }
 

@@ -10,12 +10,13 @@ use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, event};
 use hedgerow_http::webhook::WebhookClient;
-use hedgerow_http::{Server, ServerConfig};
+use hedgerow_http::{AccessLog, Server, ServerConfig};
 use hedgerow_node::{Node, WebhookSender};
 use hedgerow_protocol::Webhook;
 use hedgerow_s3::{S3Config, S3Options};
 use hedgerow_swift::SwiftConfig;
 
+use crate::access_log::{LogFiles, LogWriter};
 use crate::api::{self, Https};
 
 /// The region that clients assume when they are given none.
@@ -91,11 +92,11 @@ pub(crate) fn own_names(name: &str, address: &str, public_url: Option<&str>) -> 
     names
 }
 
-/// Serves the buckets through `node`, whose own key and certificate are in the file `credential`.
-pub(crate) async fn serve(
+async fn serve(
     node: &Node,
     options: GatewayOptions,
     credential: Option<&Path>,
+    access_log: Option<AccessLog>,
 ) -> anyhow::Result<Server> {
     let (env, name) = (node.env(), options.protocol.name());
     let handler = match options.protocol {
@@ -111,6 +112,7 @@ pub(crate) async fn serve(
         protocol: name,
         listen: options.listen,
         tls: api::tls_config(env, name, options.https, credential, report)?,
+        access_log,
     };
     let is_plain = config.tls.is_none();
     let server = Server::start(node.client_env(), config, handler).await;
@@ -137,7 +139,51 @@ pub(crate) async fn serve(
     Ok(server)
 }
 
-/// Stops `servers` together, so that their requests share one grace period.
-pub(crate) async fn stop(servers: Vec<Server>) {
-    futures_util::future::join_all(servers.into_iter().map(Server::stop)).await;
+/// The S3 and Swift gateways of one node, and their access log.
+pub(crate) struct Gateways {
+    servers: Vec<Server>,
+    /// Until the first gateway starts.
+    log_files: Option<LogFiles>,
+    writer: Option<LogWriter>,
+}
+
+impl Gateways {
+    /// None so far. They log to `log_files`, if there are any.
+    pub(crate) const fn new(log_files: Option<LogFiles>) -> Self {
+        Self {
+            servers: Vec::new(),
+            log_files,
+            writer: None,
+        }
+    }
+
+    /// Starts a gateway of `node`, whose own key and certificate are in the file `credential`.
+    pub(crate) async fn start(
+        &mut self,
+        node: &Node,
+        options: GatewayOptions,
+        credential: Option<&Path>,
+    ) -> anyhow::Result<()> {
+        if let Some(files) = self.log_files.take() {
+            let writer = LogWriter::start(node.env(), files);
+            self.writer = Some(writer.context("the access log cannot be written")?);
+        }
+        let log = self.writer.as_ref().map(|writer| writer.log.clone());
+        self.servers
+            .push(serve(node, options, credential, log).await?);
+        Ok(())
+    }
+
+    /// The protocol and the URL of each.
+    pub(crate) fn endpoints(&self) -> impl Iterator<Item = (&'static str, String)> {
+        self.servers.iter().map(|one| (one.protocol(), one.url()))
+    }
+
+    /// Stops them together, so that their requests share one grace period.
+    pub(crate) async fn stop(self) {
+        futures_util::future::join_all(self.servers.into_iter().map(Server::stop)).await;
+        if let Some(writer) = self.writer {
+            writer.stop().await;
+        }
+    }
 }

@@ -14,6 +14,7 @@ macro_rules! eprintln {
     }};
 }
 
+mod access_log;
 mod alert;
 mod api;
 mod audit;

@@ -139,9 +139,9 @@ async fn run_node(
         Some(options) => Some(api::serve(&node, options, credential).await?),
         None => None,
     };
-    let mut gateways = Vec::new();
+    let mut gateways = gateway::Gateways::new(file.access_log);
     for options in file.gateways {
-        gateways.push(gateway::serve(&node, options, credential).await?);
+        gateways.start(&node, options, credential).await?;
     }
     let portal = node.portal_address();
     let line = ready(&name, &node.rpc_address(), portal.as_deref(), in_json);
@@ -153,7 +153,7 @@ async fn run_node(
             until_serving(&node).await;
             let mut endpoints = node.endpoints();
             endpoints.extend(server.as_ref().map(|server| ("api", server.url())));
-            endpoints.extend(gateways.iter().map(|one| (one.protocol(), one.url())));
+            endpoints.extend(gateways.endpoints());
             out::offer(&serving(&name, &endpoints, in_json));
             hedgerow_runtime::allocator::release_idle_code(&env).await;
         } => {}
@@ -161,7 +161,7 @@ async fn run_node(
     event!(env, Info, "node", "stopping");
     node.leave_pair().await;
     drop(server);
-    gateway::stop(gateways).await;
+    gateways.stop().await;
     exit::unless_hung(&env, node.shutdown()).await;
     Ok(())
 }

@@ -126,6 +126,11 @@ pub(crate) fn time(text: &str) -> String {
         .map_or(text.into(), |(whole, _)| format!("{whole}Z"))
 }
 
+/// The last use of a token or an access key.
+pub(crate) fn last_use(used: Option<&str>) -> String {
+    used.map_or("-".into(), time)
+}
+
 /// ` until` and the time, if that is known.
 pub(crate) fn until(end: Option<&str>) -> String {
     end.map_or_else(String::new, |end| format!(" until {}", time(end)))

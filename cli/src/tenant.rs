@@ -2,16 +2,18 @@
 //!
 //! Invariant: a tenant is looked up by name once, and the change names that tenant by its id.
 
+mod usage;
+
 use clap::{ArgGroup, Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
 use hedgerow_admin::{
-    AdminError, BlockedCommand, NewTenant, Tenant, TenantChange, TenantOptions, TrashedDisk,
+    AdminError, BlockedCommand, ErrorCode, NewTenant, QosChange, Tenant, TenantChange, TrashedDisk,
 };
 use hedgerow_env::ByteCount;
 use serde_json::json;
 
 use crate::client::Session;
-use crate::limit::Limit;
+use crate::limit::{Limit, qos_text};
 use crate::out::say;
 use crate::render::Column::{Left, Right};
 use crate::trash::{self, PurgeFlag};
@@ -27,20 +29,35 @@ pub(crate) enum TenantCommand {
         #[command(flatten)]
         flags: TenantFlags,
     },
-    /// List the tenants with their usage
+    /// List the tenants with their quotas and limits
     List,
-    /// Show a tenant's quota, usage and proxies
+    /// Show a tenant's quota, speed limits, classes and proxies
     Show {
         /// The tenant's name
         name: String,
     },
-    /// Change a tenant's quota, proxies or description
+    /// Change a tenant's quota, speed limits, classes, proxies or description
     #[command(group(ArgGroup::new("setting").required(true).multiple(true).args(TenantFlags::IDS)))]
     Set {
         /// The tenant's name
         name: String,
         #[command(flatten)]
         flags: TenantFlags,
+    },
+    /// Show what tenants have used in a month or a day: storage, traffic and S3 requests
+    Usage(usage::UsageOptions),
+    /// Cut all of a tenant's clients off from its data. Operators, backups and mirrors still reach it
+    Suspend {
+        /// The tenant's name
+        name: String,
+        /// Do not ask for confirmation (only a terminal is asked)
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Let a suspended tenant's clients in again
+    Resume {
+        /// The tenant's name
+        name: String,
     },
     /// Delete a tenant that owns no disks or buckets, and that no peer or destination names.
     /// Its tokens and access keys stop working
@@ -64,6 +81,16 @@ pub(crate) struct TenantFlags {
     /// Count each snapshot against the quota, with the size that its disk had [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     quota_counts_snapshots: Option<bool>,
+    /// Limit on the requests a second to all its disks, shares and buckets, at least 10, or `none`
+    #[arg(long, value_name = "N", value_parser = Limit::count)]
+    max_iops: Option<Limit>,
+    /// Limit on all their reads and writes together, such as 100MiB/s, or `none`
+    #[arg(long, value_name = "RATE", value_parser = Limit::rate)]
+    max_bandwidth: Option<Limit>,
+    /// Confine it to these classes, separated by commas. The first is its default. `any` lets it
+    /// choose every setting again
+    #[arg(long, value_name = "CLASSES", value_delimiter = ',', alias = "class")]
+    classes: Option<Vec<String>>,
     /// Export its disks only at these nodes, separated by commas, which then serve only the tenants
     /// that name them. `any` returns it to the shared proxies
     #[arg(long, value_name = "NODES", value_delimiter = ',', alias = "proxy")]
@@ -74,19 +101,28 @@ pub(crate) struct TenantFlags {
 }
 
 impl TenantFlags {
-    const IDS: [&str; 4] = ["quota", "quota_counts_snapshots", "proxies", "description"];
-
-    fn options(&self) -> TenantOptions {
-        let mut options = TenantOptions::default();
-        options.quota_counts_snapshots = self.quota_counts_snapshots;
-        options
-    }
+    const IDS: [&str; 7] = [
+        "quota",
+        "quota_counts_snapshots",
+        "max_iops",
+        "max_bandwidth",
+        "classes",
+        "proxies",
+        "description",
+    ];
 
     fn into_change(self) -> TenantChange {
         TenantChange {
             description: self.description,
             quota_bytes: self.quota.map(|limit| limit.0),
             proxies: self.proxies.as_deref().map(crate::disk::trimmed),
+            quota_counts_snapshots: self.quota_counts_snapshots,
+            qos: QosChange {
+                max_iops: self.max_iops.map(|limit| limit.0),
+                max_bytes_per_second: self.max_bandwidth.map(|limit| limit.0),
+            },
+            classes: self.classes.as_deref().map(crate::disk::trimmed),
+            suspended: None,
         }
     }
 }
@@ -101,14 +137,21 @@ pub(crate) fn run(
         let client = &session.client;
         match command {
             TenantCommand::Create { name, flags } => {
-                let (options, change) = (flags.options(), flags.into_change());
+                let change = flags.into_change();
+                if change.classes.as_ref().is_some_and(Vec::is_empty) {
+                    let text = "the list of classes is empty: name at least one, or leave it out";
+                    return Err(AdminError::new(ErrorCode::Invalid, text).into());
+                }
                 let tenant = NewTenant {
                     name,
                     description: change.description.unwrap_or_default(),
                     quota_bytes: change.quota_bytes.flatten(),
                     proxies: change.proxies.unwrap_or_default(),
+                    quota_counts_snapshots: change.quota_counts_snapshots,
+                    qos: change.qos,
+                    classes: change.classes.unwrap_or_default(),
                 };
-                let creating = client.create_tenant_with(tenant, options, None);
+                let creating = client.create_tenant(tenant, None);
                 let created = session.wait("creating the tenant", creating).await?;
                 print(session, &created);
             }
@@ -121,18 +164,44 @@ pub(crate) fn run(
             }
             TenantCommand::Show { name } => show_with_trash(session, &name).await?,
             TenantCommand::Set { name, flags } => {
-                let seen = show(session, &name).await?;
-                let (options, change) = (flags.options(), flags.into_change());
-                let changing = client.change_tenant_with(&seen, change, options);
-                let changed = session.wait("changing the tenant", changing).await?;
-                print(session, &changed);
+                change(session, &show(session, &name).await?, flags.into_change()).await?;
             }
+            TenantCommand::Usage(options) => usage::run(session, options).await?,
+            TenantCommand::Suspend { name, yes } => {
+                set_suspended(session, &name, true, yes).await?
+            }
+            TenantCommand::Resume { name } => set_suspended(session, &name, false, true).await?,
             TenantCommand::Delete { name, purge, yes } => {
                 delete(session, &name, purge, yes).await?
             }
         }
         Ok(())
     })
+}
+
+async fn change(session: &Session, seen: &Tenant, change: TenantChange) -> Result<(), AdminError> {
+    let changing = session.client.change_tenant(seen, change);
+    print(
+        session,
+        &session.wait("changing the tenant", changing).await?,
+    );
+    Ok(())
+}
+
+async fn set_suspended(session: &Session, name: &str, to: bool, yes: bool) -> anyhow::Result<()> {
+    let seen = show(session, name).await?;
+    if !yes && !seen.suspended && confirm::is_interactive() {
+        let consequence = format!(
+            "The hosts of {name} lose its disks and shares at once, as if they were unplugged, and \
+             its keys and tokens are refused."
+        );
+        confirm::ask(&consequence, &format!("Suspend {name}?"))?;
+    }
+    let wanted = TenantChange {
+        suspended: Some(to),
+        ..TenantChange::default()
+    };
+    Ok(change(session, &seen, wanted).await?)
 }
 
 async fn delete(session: &Session, name: &str, purge: PurgeFlag, yes: bool) -> anyhow::Result<()> {
@@ -198,13 +267,31 @@ fn proxies(tenant: &Tenant) -> String {
     }
 }
 
+fn classes(tenant: &Tenant) -> String {
+    match tenant.classes.is_empty() {
+        true => "any".into(),
+        false => tenant.classes.join(","),
+    }
+}
+
+fn state(tenant: &Tenant) -> String {
+    String::from(if tenant.suspended {
+        "suspended"
+    } else {
+        "active"
+    })
+}
+
 fn table(tenants: &[Tenant]) -> String {
     let columns = [
         Left("NAME", 20),
         Right("DISKS", 5),
         Right("PROVISIONED", 11),
         Right("QUOTA", 10),
-        Left("PROXIES", 0),
+        Left("PROXIES", 7),
+        Left("STATE", 6),
+        Left("CLASSES", 7),
+        Left("LIMITS", 0),
     ];
     let row = |tenant: &Tenant| {
         [
@@ -213,6 +300,9 @@ fn table(tenants: &[Tenant]) -> String {
             ByteCount(tenant.provisioned_bytes).to_string(),
             quota(tenant),
             proxies(tenant),
+            state(tenant),
+            classes(tenant),
+            qos_text(&tenant.qos),
         ]
     };
     render::table(columns, tenants.iter().map(row))
@@ -222,10 +312,13 @@ fn details(tenant: &Tenant, trashed: &[TrashedDisk]) -> String {
     let used = tenant.provisioned_bytes;
     let mut fields = vec![
         ("name", tenant.name.clone()),
+        ("state", state(tenant)),
         ("disks", tenant.disks.to_string()),
         ("provisioned", ByteCount(used).to_string()),
         ("quota", quota(tenant)),
         ("snapshots", snapshots(tenant)),
+        ("speed limits", qos_text(&tenant.qos)),
+        ("classes", classes(tenant)),
         ("proxies", proxies(tenant)),
     ];
     if !trashed.is_empty() {

@@ -5,14 +5,14 @@
 
 use clap::{Subcommand, ValueEnum};
 use futures_util::future::LocalBoxFuture;
-use hedgerow_admin::{NewToken, RoleName, Token};
+use hedgerow_admin::{AccessKey, NewToken, RoleName, Token};
 use serde_json::json;
 
 use crate::client::Session;
-use crate::duration;
 use crate::out::say;
 use crate::render::Column::Left;
 use crate::render::{self, printable};
+use crate::{confirm, duration};
 
 /// `hedgerow token`
 #[derive(Subcommand, Debug)]
@@ -37,6 +37,10 @@ pub(crate) enum TokenCommand {
     Revoke {
         /// The token's name
         name: String,
+        /// Also delete the access keys that were created with it. Without this flag a terminal is
+        /// asked, and a script gets a warning
+        #[arg(long)]
+        delete_keys: bool,
     },
 }
 
@@ -112,18 +116,52 @@ pub(crate) fn run(
                     say!("{}", table(&tokens));
                 }
             }
-            TokenCommand::Revoke { name } => {
-                let revoking = client.revoke_token(&name);
-                let token = session.wait("revoking the token", revoking).await?;
-                if in_json {
-                    say!("{}", render::json(&token));
-                } else {
-                    say!("revoked the token {}", printable(&token.name));
-                }
+            TokenCommand::Revoke { name, delete_keys } => {
+                revoke(session, &name, delete_keys).await?
             }
         }
         Ok(())
     })
+}
+
+fn names(keys: &[AccessKey]) -> String {
+    Vec::from_iter(keys.iter().map(|key| format!("{} ({})", key.name, key.id))).join(", ")
+}
+
+/// The token is revoked before anything is asked, since it may have leaked.
+async fn revoke(session: &Session, name: &str, delete_keys: bool) -> anyhow::Result<()> {
+    let (client, in_json) = (&session.client, session.options.json);
+    let revoking = async {
+        match delete_keys {
+            true => client.revoke_token_and_keys(name).await,
+            false => Ok((client.revoke_token(name).await?, Vec::new())),
+        }
+    };
+    let (token, mut deleted) = session.wait("revoking the token", revoking).await?;
+    if !in_json {
+        say!("revoked the token {}", printable(&token.name));
+    }
+    let mut kept = (session.wait("listing its keys", client.keys_created_by(&token))).await?;
+    let text = format!("it created access keys, which still work: {}", names(&kept));
+    if !kept.is_empty() {
+        if confirm::is_interactive() && confirm::ask(&text, "Delete them too?").is_ok() {
+            let deleting = client.delete_keys_created_by(&token);
+            (deleted, kept) = (
+                session.wait("deleting its keys", deleting).await?,
+                Vec::new(),
+            );
+        } else {
+            confirm::warn(&[format!("{text}; `hedgerow key delete` deletes one")]);
+        }
+    }
+    if in_json {
+        let mut document = json!(token);
+        (document["deleted_keys"], document["kept_keys"]) = (json!(deleted), json!(kept));
+        say!("{}", render::json(&document));
+    } else if !deleted.is_empty() {
+        say!("deleted the access keys {}", printable(&names(&deleted)));
+    }
+    Ok(())
 }
 
 fn announcement(token: &Token) -> String {
@@ -146,6 +184,7 @@ fn table(tokens: &[Token]) -> String {
         Left("TENANT", 9),
         Left("EXPIRES", 25),
         Left("CREATED BY", 10),
+        Left("LAST USED", 0),
     ];
     let row = |token: &Token| {
         let expires = token.expires_at.as_deref().unwrap_or("never");
@@ -160,6 +199,7 @@ fn table(tokens: &[Token]) -> String {
             token.tenant.as_deref().unwrap_or("-").to_owned(),
             format!("{expires}{state}"),
             token.created_by.clone(),
+            render::last_use(token.last_used_at.as_deref()),
         ]
     };
     render::table(columns, tokens.iter().map(row))

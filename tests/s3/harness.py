@@ -7,6 +7,7 @@ import os
 import random
 import subprocess
 import time
+from datetime import UTC, datetime
 from urllib.parse import urlsplit
 
 import boto3
@@ -38,9 +39,9 @@ def client(url=HTTP, key=KEY, style="path", **config):
     )
 
 
-def swift():
+def swift(key=KEY):
     url = os.environ["SWIFT_URL"] + "/auth/v1.0"
-    return swiftclient.Connection(url, KEY["id"], KEY["secret"], retries=0)
+    return swiftclient.Connection(url, key["id"], key["secret"], retries=0)
 
 
 def hedgerow(*arguments):
@@ -48,6 +49,24 @@ def hedgerow(*arguments):
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
+
+
+def new_tenant(name, *options):
+    """Creates a tenant, and returns an access key of it."""
+    hedgerow("tenant", "create", name, *options)
+    return hedgerow("key", "create", name, "--tenant", name)
+
+
+def usage(tenant):
+    """What a tenant has used this month, and the gaps, once all that has ended is reported."""
+    now = datetime.now(UTC)
+
+    def report():
+        return hedgerow("tenant", "usage", tenant)
+
+    wait_until(lambda: datetime.fromisoformat(report()["traffic_counted_until"]) > now)
+    counted = report()
+    return counted["tenants"][0]["total"], counted["gaps"]
 
 
 def connect(url):

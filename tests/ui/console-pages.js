@@ -29,6 +29,7 @@ export const PAGES = [
   ["alerts", "Alerts"],
   ["damage", "Damage"],
   ["tenants", "Tenants"],
+  ["usage", "Usage"],
   ["tokens", "Tokens"],
   ["credentials", "Credentials"],
   ["kms", "Key service"],

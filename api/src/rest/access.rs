@@ -9,7 +9,7 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::extract::{Empty, Path, Query};
+use super::extract::{Path, Query};
 use super::idempotency::{IdempotencyKey, Keyed};
 use super::page::{Page, Paging, bad_cursor, list_of};
 use super::reply::Located;
@@ -98,17 +98,30 @@ async fn get_token(caller: Caller, Path(path): Path<TokenPath>) -> Result<Json<T
     token.ok_or_else(|| Problem::not_found(format!("there is no token {name:?}")))
 }
 
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct RevokeQuery {
+    /// Also delete the access keys that were created with it. Otherwise they keep working.
+    #[serde(default)]
+    delete_keys: bool,
+}
+
 /// Revoke a token
 #[utoipa::path(
-    delete, path = "/tokens/{name}", tag = "access", params(TokenPath),
+    delete, path = "/tokens/{name}", tag = "access", params(TokenPath, RevokeQuery),
     responses((status = 204, description = "It no longer works, on any node."))
 )]
 async fn revoke_token(
     caller: Caller,
     Path(path): Path<TokenPath>,
-    _: Query<Empty>,
+    Query(query): Query<RevokeQuery>,
 ) -> Result<StatusCode, Problem> {
-    caller.client.revoke_token(path.checked()?).await?;
+    let (client, name) = (&caller.client, path.checked()?);
+    match query.delete_keys {
+        true => drop(client.revoke_token_and_keys(name).await?),
+        false => drop(client.revoke_token(name).await?),
+    }
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -27,7 +27,7 @@ use crate::problem::{PROBLEM_JSON, ProblemBody};
         (name = "trash", description = "Deleted disks, shares and buckets: undelete and purge."),
         (name = "nodes", description = "Nodes, pools and proxies: drain, maintenance and removal."),
         (name = "cluster", description = "Settings, upgrades, scrubs, shards and master keys."),
-        (name = "tenants", description = "Owners of disks, and their quotas."),
+        (name = "tenants", description = "Owners of disks, their limits and their usage."),
         (name = "classes", description = "Classes of service: named policies and QoS limits."),
         (name = "access", description = "Bearer tokens and the audit log."),
         (name = "certificates", description = "Join tokens, credentials and the authority."),
@@ -154,7 +154,6 @@ pub(super) fn complete(document: &utoipa::openapi::OpenApi) -> Value {
     super::reservation::describe(&mut document);
     super::clustering::describe(&mut document);
     super::schedule::describe(&mut document);
-    super::tenancy::describe(&mut document);
     tidy_descriptions(&mut document);
     document
 }

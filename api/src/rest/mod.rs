@@ -44,6 +44,7 @@ mod tenancy;
 #[cfg(test)]
 mod tests;
 mod trash;
+mod usage;
 mod versions;
 
 pub(crate) use self::images::IMAGE_DOWNLOAD_BYTES;
@@ -78,6 +79,7 @@ fn routes() -> OpenApiRouter {
         .merge(pairs::routes())
         .merge(cluster::routes())
         .merge(tenancy::routes())
+        .merge(usage::routes())
         .merge(access::routes())
         .merge(pki::routes())
         .merge(suspended::routes())

@@ -20,8 +20,8 @@ use hedgerow_env::{Env, event};
 use hedgerow_namespace::sse::SseRequest;
 use hedgerow_namespace::{Bucket, Staged, Staging};
 use hedgerow_protocol::{
-    Attributes, BucketEntry, OBJECT_KEY_BYTES_MAX, ObjectRange, Precondition, PutObject,
-    VersionChoice,
+    Amounts, Attributes, BucketEntry, Figure, OBJECT_KEY_BYTES_MAX, ObjectRange, Precondition,
+    PutObject, VersionChoice,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -154,6 +154,10 @@ async fn begin(
         let detail = "this server does not transfer objects";
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
     })?;
+    let store = match caller.identity.tenant {
+        Some(_) => store.for_clients(),
+        None => store.clone(),
+    };
     Ok((store.describe(Arc::new(entry)).await?, permit))
 }
 
@@ -211,11 +215,20 @@ pub(super) async fn download(
     if method == Method::HEAD {
         return Ok((head, Body::empty()).into_response());
     }
-    let env = caller.env;
+    let (env, is_tenant) = (caller.env, caller.identity.tenant.is_some());
+    let (service, owner) = (
+        Arc::clone(bucket.store().service()),
+        bucket.entry().disk.record.tenant,
+    );
     let pieces = download.into_stream().inspect(move |piece| {
         let _held_until_the_body_is_dropped = &permit;
         if let Some(deadline) = &deadline {
             deadline.extend(env.now());
+        }
+        if let Some(piece) = piece.as_ref().ok().filter(|_| is_tenant) {
+            let mut amounts = Amounts::default();
+            amounts[Figure::Read] = piece.len() as u64;
+            service.count_usage(owner, amounts);
         }
         if let Err(error) = piece {
             event!(

@@ -4,16 +4,14 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use hedgerow_admin::{
-    BlockedCommand, Class, ClassChange, NewClass, NewTenant, Tenant, TenantChange, TenantOptions,
+    BlockedCommand, Class, ClassChange, NewClass, NewTenant, Tenant, TenantChange,
 };
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::extract::{self, Body, Empty, Path, Query};
+use super::extract::{Body, Empty, Path, Query};
 use super::idempotency::{IdempotencyKey, Keyed};
 use super::may_retry;
 use super::page::{Paging, list_of};
@@ -39,26 +37,6 @@ struct TenantPath {
 }
 
 list_of!(TenantList, Tenant);
-
-/// The field of [`TenantOptions`], which bodies have beside those of their form.
-const COUNTS_SNAPSHOTS: &str = "quota_counts_snapshots";
-
-/// Serde's `flatten` would accept unknown fields, so the body is split here.
-fn with_options<T: DeserializeOwned>(mut body: Value) -> Result<(T, TenantOptions), Problem> {
-    let value = (body.as_object_mut()).and_then(|body| body.remove(COUNTS_SNAPSHOTS));
-    let options = extract::form(&json!({ COUNTS_SNAPSHOTS: value }))?;
-    Ok((extract::form(&body)?, options))
-}
-
-/// Adds that field to the OpenAPI document.
-pub(super) fn describe(document: &mut Value) {
-    for form in ["NewTenant", "TenantChange"] {
-        document["components"]["schemas"][form]["properties"][COUNTS_SNAPSHOTS] = json!({
-            "description": "Whether each snapshot counts against the quota, with its disk's size.",
-            "type": ["boolean", "null"],
-        });
-    }
-}
 
 /// List tenants
 ///
@@ -86,11 +64,12 @@ async fn list_tenants(
     ),
     responses((status = 201, description = "The tenant.", body = Tenant))
 )]
-async fn create_tenant(caller: Caller, request: Keyed<Value>) -> Result<Response, Problem> {
-    let request = request.read(with_options::<NewTenant>)?;
+async fn create_tenant(caller: Caller, request: Keyed<NewTenant>) -> Result<Response, Problem> {
     let creating = request.once(caller, |attempt| async move {
-        let ((new, options), nonce) = (attempt.body, Some(attempt.nonce));
-        let tenant = (attempt.client.create_tenant_with(new, options, nonce)).await?;
+        let tenant = (attempt
+            .client
+            .create_tenant(attempt.body, Some(attempt.nonce)))
+        .await?;
         Ok(Located::created("tenants", &tenant.name, &tenant))
     });
     creating.await
@@ -107,7 +86,7 @@ async fn get_tenant(caller: Caller, Path(path): Path<TenantPath>) -> Result<Json
 
 /// Change a tenant
 ///
-/// A quota below its usage stops growth and deletes nothing.
+/// A quota below its usage stops growth and deletes nothing. `suspended` suspends or resumes it.
 #[utoipa::path(
     patch, path = "/tenants/{name}", tag = "tenants", params(TenantPath),
     request_body(content = TenantChange, example = json!({ "quota_bytes": null })),
@@ -116,17 +95,13 @@ async fn get_tenant(caller: Caller, Path(path): Path<TenantPath>) -> Result<Json
 async fn change_tenant(
     caller: Caller,
     Path(path): Path<TenantPath>,
-    Body(body): Body<Value>,
+    Body(change): Body<TenantChange>,
 ) -> Result<Json<Tenant>, Problem> {
-    let (change, options) = with_options::<TenantChange>(body)?;
     let mut attempt = 1;
     loop {
         let seen = caller.client.show_tenant(&path.name).await?;
         caller.client.check_seen("tenant", &seen.name, &seen.etag)?;
-        let result = (caller
-            .client
-            .change_tenant_with(&seen, change.clone(), options))
-        .await;
+        let result = caller.client.change_tenant(&seen, change.clone()).await;
         if !may_retry(&result, attempt) {
             return Ok(Json(result?));
         }

@@ -140,3 +140,8 @@ export function Button({ kind = "", icon, label, children, onClick, ...rest }) {
 export function statusBadge({ tone, label }) {
   return html`<${Badge} tone=${tone}>${label}<//>`;
 }
+
+/** @param {{ last_used_at?: string | null }} keyOrToken */
+export function lastUse({ last_used_at: time }) {
+  return time ? html`<${Ago} time=${time} />` : html`<span class="muted">Not yet</span>`;
+}

@@ -5,6 +5,7 @@ import { Segments, TextField, useForm } from "../components/fields.js";
 import { QuantityField, TIME_UNITS, quantity, valueOf } from "../components/quantity.js";
 import { send } from "../lib/api.js";
 import { html } from "../lib/html.js";
+import { saveFile } from "../lib/save.js";
 import { newSigningRequest } from "../lib/signing-request.js";
 
 /** @import * as Api from "hedgerow-api" */
@@ -26,8 +27,7 @@ export function CreateCredential() {
       signing_request: request,
     });
     const file = new Blob([key, certificate, authority], { type: "application/x-pem-file" });
-    const saving = { href: URL.createObjectURL(file), download: `${name}.pem` };
-    Object.assign(document.createElement("a"), saving).click();
+    saveFile(`${name}.pem`, file);
     return `Saved ${name}.pem. It is not offered again.`;
   };
   return html`<${FormDialog} title="Create a credential" action="Create and save"

@@ -1,8 +1,9 @@
 // The settings that the dialogs for a new and for an existing disk share.
 
-import { useId, useState } from "../vendor/preact-hooks.js";
+import { useEffect, useId, useState } from "../vendor/preact-hooks.js";
 import { Checkbox, Checkboxes, Disclosure, SelectField, TextField } from "../components/fields.js";
 import { useList } from "../components/pager.js";
+import { path } from "../lib/api.js";
 import { changes } from "../lib/changes.js";
 import { html } from "../lib/html.js";
 import {
@@ -12,7 +13,8 @@ import {
   policySummary,
   qosSummary,
 } from "../lib/labels.js";
-import { may } from "../lib/session.js";
+import { useResource } from "../lib/resource.js";
+import { may, session } from "../lib/session.js";
 import { AccessRules, accessChange, accessValues, handover } from "./access-fields.js";
 import { PolicyFields, QosFields, policyOf, policyValues, qosOf } from "./policy-fields.js";
 import { scheduleOf, scheduleValues } from "./schedule-fields.js";
@@ -106,14 +108,16 @@ export function diskChange(kind, before, after) {
 }
 
 /**
- * @param {{ classes: Api.Class[], offersDefault: boolean, value: string,
+ * @param {{ classes: Api.Class[], offersDefault: boolean, isConfined: boolean, value: string,
  *   onValue: (name: string) => void }} props
  */
-function ClassChoice({ classes, offersDefault, value, onValue }) {
+function ClassChoice({ classes, offersDefault, isConfined, value, onValue }) {
   const group = useId();
   const choices = classes.map((it) => [it.name, it.name, policySummary(it.policy, it.erasure)]);
-  if (offersDefault) choices.unshift([DEFAULT, DEFAULT, copiesSummary(DEFAULT_POLICY)]);
-  choices.push([CUSTOM, CUSTOM, "Choose each setting"]);
+  if (!isConfined) {
+    if (offersDefault) choices.unshift([DEFAULT, DEFAULT, copiesSummary(DEFAULT_POLICY)]);
+    choices.push([CUSTOM, CUSTOM, "Choose each setting"]);
+  }
   if (classes.length > CLASS_CARDS_MAX) {
     return html`<${SelectField} label="Class of service" options=${choices} value=${value}
       onValue=${onValue} />`;
@@ -166,6 +170,16 @@ function Sites({ form: { values, bind } }) {
   );
 }
 
+/** The classes that the user may choose, and those that confine it, the default first. */
+function useClasses() {
+  const own = session.value.identity?.tenant;
+  /** @type {Api.Class[]} */
+  const all = useList("/classes").data?.items ?? [];
+  /** @type {string[]} */
+  const only = useResource(own ? path`/tenants/${own}` : null).data?.classes ?? [];
+  return { classes: only.length > 0 ? all.filter(({ name }) => only.includes(name)) : all, only };
+}
+
 /**
  * The class of service, and folded away below it the settings that a class stands for.
  * @param {{ form: Form<DiskValues>, disk?: Api.DiskDetails, kind: Api.DiskKind,
@@ -174,8 +188,7 @@ function Sites({ form: { values, bind } }) {
 function StoragePolicy({ form, disk, kind, isTyped }) {
   const { values, set } = form;
   const [wantsCustom, setWantsCustom] = useState(false);
-  /** @type {Api.Class[]} */
-  const classes = useList("/classes").data?.items ?? [];
+  const { classes, only } = useClasses();
   const choose = (/** @type {string} */ choice) => {
     const chosen = classes.find(({ name }) => name === choice);
     set({ className: chosen?.name ?? "" });
@@ -191,18 +204,26 @@ function StoragePolicy({ form, disk, kind, isTyped }) {
     if (isTyped.bandwidth || (disk && !chosen)) set({ bandwidth });
     if (wanted.placement !== values.placement) set({ sites: [] });
   };
+  const isConfined = only.length > 0;
+  const isDefault = (/** @type {Api.Class} */ { name }) => name === only[0];
+  useEffect(() => {
+    if (!disk && !values.className && classes.some(isDefault)) choose(only[0]);
+  });
   const policy = policyOf(values);
   const scheme = values.erasure === "off" ? null : values.erasure;
   const unnamed = !wantsCustom && isDefaultPolicy(policy, scheme) ? DEFAULT : CUSTOM;
   return html`
     <${ClassChoice} classes=${classes} offersDefault=${!disk?.policy.deduplication}
-      value=${values.className || unnamed} onValue=${choose} />
-    <${Disclosure} title="Storage policy" summary=${policySummary(policy, scheme)}
-      open=${wantsCustom}>
-      <${PolicyFields} form=${policyForm(form)} fixedBlockSize=${kind !== "block" || !!disk}
-        exists=${disk !== undefined} />
-      ${values.placement !== "agnostic" && html`<${Sites} form=${form} />`}
-    <//>
+      isConfined=${isConfined} value=${values.className || unnamed} onValue=${choose} />
+    ${
+      !isConfined &&
+      html`<${Disclosure} title="Storage policy" summary=${policySummary(policy, scheme)}
+        open=${wantsCustom}>
+        <${PolicyFields} form=${policyForm(form)} fixedBlockSize=${kind !== "block" || !!disk}
+          exists=${disk !== undefined} />
+        ${values.placement !== "agnostic" && html`<${Sites} form=${form} />`}
+      <//>`
+    }
   `;
 }
 

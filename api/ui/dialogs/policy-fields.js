@@ -1,4 +1,4 @@
-// The fields of a storage policy and of QoS limits, which disks and classes share.
+// The fields of a storage policy and of QoS limits, which disks, classes and tenants share.
 
 import { Checkbox, Segments, SelectField, TextField } from "../components/fields.js";
 import {
@@ -14,6 +14,7 @@ import { CIPHERS, CODECS, DEFAULT_POLICY, RESIDENCES } from "../lib/labels.js";
 /** @import * as Api from "hedgerow-api" */
 /** @import { Form } from "../components/fields.js" */
 /** @typedef {ReturnType<typeof policyValues>} PolicyValues */
+/** @typedef {ReturnType<typeof qosValues>} QosValues */
 
 const COPIES = ["1", "2", "3", "4", "5", "6"].map((copies) => [copies, copies]);
 const BLOCK_SIZES = [
@@ -65,6 +66,13 @@ export function policyValues(source) {
     erasure: /** @type {Api.ErasureSetting} */ (source?.erasure ?? "off"),
     erasureAfter: quantity(source?.erasure_after_seconds ?? 3600, TIME_UNITS),
     blockSize: String(policy?.block_size ?? 512),
+    ...qosValues(qos),
+  };
+}
+
+/** @param {Api.Qos} [qos] */
+export function qosValues(qos) {
+  return {
     iops: String(qos?.max_iops ?? ""),
     bandwidth: quantity(qos?.max_bytes_per_second, RATE_UNITS),
   };
@@ -82,7 +90,7 @@ export function policyOf({ copies, placement, residence, compression, blockSize,
   return { ...numbers, placement, residence, ...services, ...coding };
 }
 
-/** @param {PolicyValues} values */
+/** @param {QosValues} values */
 export function qosOf({ iops, bandwidth }) {
   return { max_iops: iops === "" ? null : Number(iops), max_bytes_per_second: valueOf(bandwidth) };
 }
@@ -133,7 +141,7 @@ export function PolicyFields({ form: { values, bind }, fixedBlockSize, exists })
   `;
 }
 
-/** @param {{ form: Form<PolicyValues> }} props */
+/** @param {{ form: Form<QosValues> }} props */
 export function QosFields({ form: { bind } }) {
   return html`<div class="columns fields">
     <${TextField} label="Maximum IOPS" inputmode="numeric" pattern="[0-9]{2,12}"

@@ -4,6 +4,7 @@
 // import ends, and a file gets its contents only when all of them have arrived.
 
 import { ApiError, get, hasCode, path, request, send } from "./api.js";
+import { saveFile } from "./save.js";
 import { seen, sendIf } from "./seen.js";
 import { INCOMPLETE, snapshotLabel, snapshotPath } from "./snapshots.js";
 
@@ -174,11 +175,7 @@ function bufferedFile(name) {
   const parts = [];
   return new WritableStream({
     write: (chunk) => void parts.push(new Blob([chunk])),
-    close() {
-      const href = URL.createObjectURL(new Blob(parts, { type: "application/octet-stream" }));
-      Object.assign(document.createElement("a"), { href, download: name }).click();
-      setTimeout(() => URL.revokeObjectURL(href), RETRY_PAUSE_MS);
-    },
+    close: () => saveFile(name, new Blob(parts, { type: "application/octet-stream" })),
   });
 }
 

@@ -100,7 +100,7 @@ export const seen = {
       `The tenant ${it.name}`,
       path`/tenants/${it.name}`,
       it,
-      "description quota_bytes quota_counts_snapshots proxies",
+      "description quota_bytes quota_counts_snapshots proxies qos classes suspended",
     ),
   /** @param {Api.Class} it */
   class: (it) => at(`The class ${it.name}`, path`/classes/${it.name}`, it, POLICY),

@@ -2,7 +2,7 @@
 
 import { activity } from "../components/activities.js";
 import { Icon } from "../components/icon.js";
-import { Ago, Card, Meter, Page, Stat } from "../components/layout.js";
+import { Ago, Card, Meter, Notice, Page, Stat } from "../components/layout.js";
 import { clusterCodingFigures } from "../components/coding.js";
 import { withNodeName } from "../components/node-names.js";
 import { outlookFigures } from "../components/outlook.js";
@@ -14,7 +14,7 @@ import { hasCode, path } from "../lib/api.js";
 import { bytes, count, plural, rate, sentence, throughput } from "../lib/format.js";
 import { ailingDisks, nodeHealth } from "../lib/health.js";
 import { html } from "../lib/html.js";
-import { HEALTH } from "../lib/labels.js";
+import { HEALTH, qosSummary } from "../lib/labels.js";
 import { useResource } from "../lib/resource.js";
 import { link } from "../lib/router.js";
 import { session } from "../lib/session.js";
@@ -116,24 +116,42 @@ function figures(status) {
   </div>`;
 }
 
-/** @param {Api.Rates} rates */
-function busiestDisks({ disks }) {
-  if (disks.length === 0) {
+/**
+ * @param {(Api.DiskRates | Api.TenantRates)[]} busy the busiest first
+ * @param {(name: string) => string} href
+ */
+function busiest(busy, href) {
+  if (busy.length === 0) {
     return html`<${Empty} icon="pulse" title="All quiet">No host is reading or writing.<//>`;
   }
-  const line = (/** @type {Api.DiskRates} */ { id, name, rates: { all } }) => html`<li key=${id}>
+  const line = (/** @type {(typeof busy)[0]} */ { name, rates: { all } }) => html`<li key=${name}>
     <div class="grow stack tight">
       <div class="spread">
-        <a class="ellipsis" href=${link("disks", name)}>${name}</a>
+        <a class="ellipsis" href=${href(name)}>${name}</a>
         <span class="muted small nowrap">
           ${rate(all.iops)} IOPS · ${throughput(all.bytes_per_second)}
         </span>
       </div>
       <${Meter} label="Load of ${name}" tone="series-1"
-        percent=${(all.iops / disks[0].rates.all.iops) * 100} />
+        percent=${(all.iops / busy[0].rates.all.iops) * 100} />
     </div>
   </li>`;
-  return html`<ul class="list">${disks.map(line)}</ul>`;
+  return html`<ul class="list">${busy.map(line)}</ul>`;
+}
+
+/** @param {Api.Rates} rates */
+function busiestDisks({ disks }) {
+  return busiest(disks, (name) => link("disks", name));
+}
+
+/** @param {Api.Rates} [rates] */
+function busiestTenants(rates) {
+  return (
+    !!rates?.tenants.length &&
+    html`<${Card} title="Busiest tenants" actions=${more("tenants", "All tenants")}>
+      ${busiest(rates.tenants, (name) => link("disks") + path`?tenant=${name}`)}
+    <//>`
+  );
 }
 
 /** @param {{ running: Api.Progress[] }} props */
@@ -197,28 +215,45 @@ function ClusterDashboard() {
       <//>
       <${Activity} running=${status.data.activities} />
     </div>
+    ${busiestTenants(rates.data)}
     ${savingsFigures(status.data.savings)}
   <//>`;
 }
 
 /** @param {Api.Tenant} tenant */
-function tenantFigures({ disks, provisioned_bytes: used, quota_bytes: quota }) {
+function tenantFigures({ disks, provisioned_bytes: used, quota_bytes: quota, ...tenant }) {
+  if (tenant.suspended) {
+    return html`<${Notice} tone="bad">
+      This tenant is suspended. Its data is kept, but no client reaches it. Ask your provider.
+    <//>`;
+  }
   return html`<div class="columns stats">
     <${Stat} label="Disks" value=${count(disks)} />
     <${Stat} label="Provisioned" value=${bytes(used)}
       detail=${quota == null ? "No quota" : `Of a quota of ${bytes(quota)}`}>
       ${quota != null && html`<${Meter} label="Quota used" percent=${(used / quota) * 100} />`}
     <//>
+    <${Stat} label="Speed limit" value=${qosSummary(tenant.qos)}
+      detail="Over all its disks, shares and buckets" />
   </div>`;
+}
+
+function TenantLoad() {
+  const rates = useRates();
+  return html`
+    <${RateCharts} rates=${rates} />
+    <${Card} title="Busiest disks"><${Loaded} resource=${rates}>${busiestDisks}<//><//>
+  `;
 }
 
 /** @param {{ name: string }} props */
 function TenantDashboard({ name }) {
-  const rates = useRates();
-  return html`<${Page} title="Dashboard" summary="Tenant ${name}" actions=${addDiskButton()}>
-    <${Loaded} resource=${useResource(path`/tenants/${name}`)}>${tenantFigures}<//>
-    <${RateCharts} rates=${rates} />
-    <${Card} title="Busiest disks"><${Loaded} resource=${rates}>${busiestDisks}<//><//>
+  const tenant = useResource(path`/tenants/${name}`);
+  const isServed = !tenant.data?.suspended;
+  return html`<${Page} title="Dashboard" summary="Tenant ${name}"
+    actions=${isServed && addDiskButton()}>
+    <${Loaded} resource=${tenant}>${tenantFigures}<//>
+    ${isServed && html`<${TenantLoad} />`}
   <//>`;
 }
 

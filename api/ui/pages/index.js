@@ -24,6 +24,7 @@ import { Tasks } from "./tasks.js";
 import { Tenants } from "./tenants.js";
 import { Credentials, Tokens } from "./tokens.js";
 import { Trash } from "./trash.js";
+import { Usage } from "./usage.js";
 
 /** @import { View } from "../lib/html.js" */
 
@@ -68,6 +69,7 @@ export const NAVIGATION = {
   ],
   Administration: [
     { id: "tenants", label: "Tenants", icon: "tenant", page: Tenants, needs: "view" },
+    { id: "usage", label: "Usage", icon: "clock", page: Usage },
     { id: "tokens", label: "Tokens", icon: "key", page: Tokens, needs: "administer" },
     { id: "credentials", label: "Credentials", icon: "file", page: Credentials, needs: "operate" },
     { id: "kms", label: "Key service", icon: "lock", page: KeyService, needs: "administer" },

@@ -1,7 +1,7 @@
 // The access keys of S3 and Swift.
 
 import { confirmAction, openDialog } from "../components/dialog.js";
-import { Ago, Badge, Button, Card, Page } from "../components/layout.js";
+import { Ago, Badge, Button, Card, Page, lastUse } from "../components/layout.js";
 import { withNodeName } from "../components/node-names.js";
 import { usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
@@ -89,6 +89,7 @@ function keyTable({ items }) {
     { title: "Name", cell: ({ name, id }) => twoLines(name, html`<code>${id}</code>`) },
     { title: "Tenant", cell: ({ tenant }) => tenant ?? UNKNOWN },
     { title: "Expires", cell: expiry },
+    { title: "Last used", cell: lastUse },
     { title: "Access", kind: "wide", cell: access },
     { title: "Class", kind: "minor", cell: (key) => key.class ?? UNKNOWN },
     {

@@ -1,21 +1,26 @@
-// The tenants, with their quotas and proxies.
+// The tenants, with their quotas, limits, load and proxies.
 
-import { openDialog } from "../components/dialog.js";
-import { Button, Card, Meter, Page } from "../components/layout.js";
+import { confirmAction, openDialog } from "../components/dialog.js";
+import { Badge, Button, Card, Meter, Page } from "../components/layout.js";
 import { useList, usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
 import { table, twoLines } from "../components/table.js";
 import { PurgingDialog } from "../components/trash.js";
 import { EditTenant } from "../dialogs/tenant.js";
 import { path } from "../lib/api.js";
-import { bytes, plural } from "../lib/format.js";
+import { UNKNOWN, bytes, plural, rate, throughput } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { qosSummary } from "../lib/labels.js";
+import { useResource } from "../lib/resource.js";
 import { link } from "../lib/router.js";
 import { seen, sendIf } from "../lib/seen.js";
 import { may } from "../lib/session.js";
 
 /** @import * as Api from "hedgerow-api" */
 /** @import { List } from "../components/pager.js" */
+
+/** The most that the API gives. */
+const BUSIEST_TENANTS = 100;
 
 /** @param {Api.Tenant} tenant */
 function quota({ name, provisioned_bytes: used, quota_bytes: limit }) {
@@ -45,6 +50,30 @@ function DeleteTenant({ tenant }) {
 }
 
 /** @param {Api.Tenant} tenant */
+function suspendButton(tenant) {
+  const { name, suspended } = tenant;
+  const verb = suspended ? "Resume" : "Suspend";
+  const onSubmit = async () => {
+    await sendIf(seen.tenant(tenant), "PATCH", path`/tenants/${name}`, { suspended: !suspended });
+    return `${suspended ? "Resumed" : "Suspended"} ${name}.`;
+  };
+  const text = suspended
+    ? "Its hosts, keys, tokens and public grants reach its data again."
+    : "No client reaches its data, and its hosts get errors. Backups and mirrors go on.";
+  const ask = () => confirmAction({ title: `${verb} ${name}?`, action: verb, text, onSubmit });
+  return html`<${Button} kind="small" label="${verb} ${name}" onClick=${ask}>${verb}<//>`;
+}
+
+/** @param {Api.Tenant} tenant */
+function nameCell({ name, description, suspended, classes }) {
+  return twoLines(
+    html`<a href=${link("usage") + path`?tenant=${name}`}>${name}</a>
+      ${suspended && html` <${Badge} tone="warn">Suspended<//>`}`,
+    [description, classes.length > 0 && `Only ${classes.join(", ")}`].filter(Boolean).join(" · "),
+  );
+}
+
+/** @param {Api.Tenant} tenant */
 function actions(tenant) {
   const { name } = tenant;
   const remove = () => openDialog(DeleteTenant, { tenant });
@@ -53,6 +82,7 @@ function actions(tenant) {
       onClick=${() => openDialog(EditTenant, { tenant })}>
       Edit
     <//>
+    ${suspendButton(tenant)}
     <${Button} kind="small danger" label="Delete ${name}" onClick=${remove}>Delete<//>
   `;
 }
@@ -75,13 +105,21 @@ export function Tenants() {
       trashed ? `${trashed}${trash?.next_cursor ? " or more" : ""} in the trash` : "",
     );
   };
+  /** @type {Api.Rates | undefined} */
+  const rates = useResource(`/rates?limit=${BUSIEST_TENANTS}`).data;
+  const load = (/** @type {Api.Tenant} */ { name, qos }) => {
+    const all = rates?.tenants.find((busy) => busy.name === name)?.rates.all;
+    const quiet = rates && rates.tenants.length < BUSIEST_TENANTS ? "Idle" : UNKNOWN;
+    const now = all ? `${rate(all.iops)} IOPS · ${throughput(all.bytes_per_second)}` : quiet;
+    return twoLines(now, `Limit: ${qosSummary(qos)}`);
+  };
   const list = (/** @type {List<Api.Tenant>} */ { items }) =>
     items.length === 0
       ? html`<${Empty} icon="tenant" title="No tenants yet" action=${add}>
           Give a team or a customer its own disks, quota and tokens.
         <//>`
       : table("Tenants", items, ({ id }) => id, [
-          { title: "Name", cell: ({ name, description }) => twoLines(name, description) },
+          { title: "Name", cell: nameCell },
           { title: "Disks", cell: disks },
           {
             title: "Proxies",
@@ -89,7 +127,8 @@ export function Tenants() {
             cell: ({ proxies }) => proxies.join(", ") || "Shared",
           },
           { title: "Provisioned", kind: "wide", cell: quota },
-          { title: "Snapshots", cell: snapshots },
+          { title: "Snapshots", kind: "minor", cell: snapshots },
+          { title: "Load", kind: "wide", cell: load },
           may("administer") && { title: "Actions", kind: "actions", cell: actions },
         ]);
   return html`<${Page} title="Tenants" summary="A tenant owns disks, and sees only its own."

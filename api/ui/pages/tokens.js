@@ -1,8 +1,9 @@
 // What gives access to the cluster: access tokens, the CLI's credentials, hosts' certificates, and
 // join tokens.
 
-import { confirmAction, openDialog } from "../components/dialog.js";
-import { Ago, Badge, Button, Card, Page, statusBadge } from "../components/layout.js";
+import { FormDialog, confirmAction, openDialog } from "../components/dialog.js";
+import { Checkbox, useForm } from "../components/fields.js";
+import { Ago, Badge, Button, Card, Page, lastUse, statusBadge } from "../components/layout.js";
 import { withNodeName } from "../components/node-names.js";
 import { usePages } from "../components/pager.js";
 import { Empty, Loaded } from "../components/states.js";
@@ -10,7 +11,7 @@ import { suspendedState } from "../components/suspended.js";
 import { table, twoLines } from "../components/table.js";
 import { CreateCredential } from "../dialogs/credential.js";
 import { CreateToken } from "../dialogs/token.js";
-import { path, send } from "../lib/api.js";
+import { path, send, withQuery } from "../lib/api.js";
 import { capitalise } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { SLOW_POLL_MS } from "../lib/resource.js";
@@ -24,15 +25,33 @@ import { may, session } from "../lib/session.js";
  * @param {string} name
  * @param {string} target the path to delete
  * @param {string} text the consequence
- * @param {Api.Token} [token] a token's name may be used again, unlike a serial number or an id
  */
-function revokeButton(name, target, text, token) {
+function revokeButton(name, target, text) {
   const onSubmit = async () => {
-    await (token ? sendIf(seen.token(token), "DELETE", target) : send("DELETE", target));
+    await send("DELETE", target);
     return `Revoked ${name}.`;
   };
   const ask = () => confirmAction({ title: `Revoke ${name}?`, action: "Revoke", text, onSubmit });
   return html`<${Button} kind="small danger" label="Revoke ${name}" onClick=${ask}>Revoke<//>`;
+}
+
+/** @param {{ token: Api.Token, isOwn: boolean }} props */
+function RevokeToken({ token, isOwn }) {
+  const { name } = token;
+  const { values, bind } = useForm({ deletesKeys: false });
+  const revoke = async () => {
+    const query = { delete_keys: values.deletesKeys ? "true" : undefined };
+    await sendIf(seen.token(token), "DELETE", withQuery(path`/tokens/${name}`, query));
+    return `Revoked ${name}.`;
+  };
+  const text = isOwn
+    ? "You are signed in with this token, and will be signed out."
+    : "Whoever uses it loses access. This cannot be undone.";
+  return html`<${FormDialog} title="Revoke ${name}?" action="Revoke" danger onSubmit=${revoke}>
+    <p>${text}</p>
+    <${Checkbox} label="Delete the access keys that it created" ...${bind("deletesKeys")}
+      hint="Otherwise they go on working." />
+  <//>`;
 }
 
 /** @param {{ state: Api.Validity }} item */
@@ -58,15 +77,16 @@ function tokenTable({ items }) {
     return time ? html`<${Ago} time=${time} />` : "Never";
   };
   const revoke = (/** @type {Api.Token} */ token) => {
-    const text = isOwn(token)
-      ? "You are signed in with this token, and will be signed out."
-      : "Whoever uses it loses access. This cannot be undone.";
-    return revokeButton(token.name, path`/tokens/${token.name}`, text, token);
+    const ask = () => openDialog(RevokeToken, { token, isOwn: isOwn(token) });
+    return html`<${Button} kind="small danger" label="Revoke ${token.name}" onClick=${ask}>
+      Revoke
+    <//>`;
   };
   return table("Access tokens", items, ({ name }) => name, [
     { title: "Name", cell: (one) => html`${one.name} ${isOwn(one) && html`<${Badge}>You<//>`}` },
     { title: "Role", cell: ({ role, tenant }) => twoLines(capitalise(role), tenant) },
     { title: "Expires", cell: expiry },
+    { title: "Last used", cell: lastUse },
     {
       title: "Created",
       kind: "minor",

@@ -9,16 +9,24 @@ use std::path::Path;
 use anyhow::Context as _;
 use hedgerow_admin::{NewAccessKey, new_access_secret};
 use hedgerow_env::NetworkError;
-use hedgerow_http::Server;
 use hedgerow_node::Node;
 use hedgerow_s3::{IssuerConfig, S3Config, S3Options};
 
 use super::{ANY_FREE_PORT, DevOptions, Endpoints, admin, node_name};
+use crate::access_log::{BYTES_DEFAULT, DIRECTORY_DEFAULT, LogFiles};
 use crate::api::Https;
-use crate::gateway::{self, GatewayOptions, Protocol, REGION_DEFAULT};
+use crate::gateway::{self, GatewayOptions, Gateways, Protocol, REGION_DEFAULT};
 
 pub(super) const SECRET_FILE: &str = "dev-secret-key";
 const KEY_NAME: &str = "dev";
+
+/// No gateways yet. Their access log will be in `directory`.
+pub(super) fn gateways(directory: &Path) -> Gateways {
+    Gateways::new(Some(LogFiles {
+        directory: directory.join(DIRECTORY_DEFAULT),
+        bytes_max: BYTES_DEFAULT,
+    }))
+}
 
 /// One of the two gateways.
 #[derive(Clone, Copy)]
@@ -37,10 +45,14 @@ impl Gateway {
     }
 
     /// Listens at the usual address, or else at a free port.
-    pub(super) async fn serve(self, node: &Node, dev: &DevOptions) -> anyhow::Result<Server> {
-        match self.serve_at(node, self.usual_address(), dev).await {
+    pub(super) async fn serve(
+        self,
+        (node, all): (&Node, &mut Gateways),
+        dev: &DevOptions,
+    ) -> anyhow::Result<()> {
+        match self.serve_at((node, all), self.usual_address(), dev).await {
             Err(error) if error.is::<NetworkError>() => {
-                self.serve_at(node, ANY_FREE_PORT, dev).await
+                self.serve_at((node, all), ANY_FREE_PORT, dev).await
             }
             result => result,
         }
@@ -48,10 +60,10 @@ impl Gateway {
 
     pub(super) async fn serve_at(
         self,
-        node: &Node,
+        (node, all): (&Node, &mut Gateways),
         listen: &str,
         dev: &DevOptions,
-    ) -> anyhow::Result<Server> {
+    ) -> anyhow::Result<()> {
         let protocol = match self {
             Self::S3 => Protocol::S3(
                 S3Config {
@@ -70,7 +82,7 @@ impl Gateway {
             public_url: None,
             shared_address: None,
         };
-        gateway::serve(node, options, None).await
+        all.start(node, options, None).await
     }
 }
 

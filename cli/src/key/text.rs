@@ -55,6 +55,7 @@ pub(super) fn table(keys: &[AccessKey], now: WallTime) -> String {
         Left("ACCESS", 10),
         Left("CREATED", 24),
         Left("CREATED BY", 10),
+        Left("LAST USED", 9),
         Left("EXPIRES", 7),
         Left("LIMITS", 0),
     ];
@@ -71,6 +72,7 @@ pub(super) fn table(keys: &[AccessKey], now: WallTime) -> String {
             access(key),
             key.created_at.clone(),
             key.created_by.clone(),
+            render::last_use(key.last_used_at.as_deref()),
             expiry(key, now),
             or_none(Some(&*limits).filter(|text| !text.is_empty())),
         ]
@@ -100,6 +102,7 @@ pub(super) fn details(key: &AccessKey, now: WallTime) -> String {
         "created",
         format!("{} by {}", key.created_at, key.created_by),
     ));
+    fields.push(("last used", render::last_use(key.last_used_at.as_deref())));
     let Some(policy) = &key.policy else {
         fields.push(("policy", "none".into()));
         return render::fields(fields);

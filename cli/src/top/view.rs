@@ -7,6 +7,7 @@ use console::{Alignment, measure_text_width, pad_str, style, truncate_str};
 use hedgerow_admin::{IoRates, OperationSeries, Rates};
 use hedgerow_env::ByteCount;
 
+use crate::limit::qos_text;
 use crate::render::{latency, printable};
 
 /// The size of a terminal, in characters.
@@ -79,7 +80,9 @@ impl Layout {
             widths.fold(NAME_WIDTH_MIN, usize::max)
         };
         let proxy_width = widest(&mut proxies.clone());
-        let name_width = widest(&mut proxies.chain(rates.disks.iter().map(|disk| &disk.name)));
+        let tenants = rates.tenants.iter().map(|tenant| &tenant.name);
+        let disks = rates.disks.iter().map(|disk| &disk.name);
+        let name_width = widest(&mut proxies.chain(tenants).chain(disks));
         let Some(columns) = columns else {
             return Self {
                 name_width,
@@ -149,6 +152,15 @@ impl Layout {
         lines
     }
 
+    /// A heading and at most `limit` further lines, with the speed limits in the last column.
+    fn tenants(&self, rates: &Rates, limit: usize) -> Vec<String> {
+        let mut lines = vec![self.heading("TENANT", "LIMITS")];
+        let rows =
+            (rates.tenants.iter()).map(|it| self.row(&it.name, &it.rates, &qos_text(&it.qos)));
+        lines.extend(limited(rows, rates.tenants.len(), limit));
+        lines
+    }
+
     /// A heading and at most `limit` further lines.
     fn disks(&self, rates: &Rates, limit: usize) -> Vec<String> {
         let mut lines = vec![self.heading("DISK", "PROXY")];
@@ -207,6 +219,10 @@ pub(super) fn report(rates: &Rates) -> Vec<String> {
     ];
     lines.extend(layout.proxies(rates, usize::MAX));
     lines.push(String::new());
+    if !rates.tenants.is_empty() {
+        lines.extend(layout.tenants(rates, usize::MAX));
+        lines.push(String::new());
+    }
     lines.extend(layout.disks(rates, usize::MAX));
     lines.extend(warnings(rates));
     lines
@@ -244,6 +260,10 @@ pub(super) fn screen(
     // Besides their rows, the tables take two blank lines, two headings and the total.
     let room = size.rows.saturating_sub(lines.len() + 5);
     add_table(&mut lines, layout.proxies(rates, room / 2));
+    let room = size.rows.saturating_sub(lines.len() + 4) / 2;
+    if !rates.tenants.is_empty() && room > 0 {
+        add_table(&mut lines, layout.tenants(rates, room));
+    }
     let room = size.rows.saturating_sub(lines.len() + 2);
     add_table(&mut lines, layout.disks(rates, room));
     lines.truncate(size.rows);

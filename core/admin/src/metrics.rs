@@ -10,7 +10,8 @@ use hedgerow_protocol::{AdminReply, AdminRequest, MetricsReply, MetricsReport, M
 
 pub use exposition::Exposition;
 pub use rates::{
-    DiskRates, IoRates, OperationRates, OperationSeries, ProxyRates, RateHistory, Rates, RatesQuery,
+    DiskRates, IoRates, OperationRates, OperationSeries, ProxyRates, RateHistory, Rates,
+    RatesQuery, TenantRates,
 };
 pub use why::{Diagnosis, SlowDiskRequest, StageShare};
 

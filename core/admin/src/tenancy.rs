@@ -8,6 +8,7 @@ mod disks;
 mod notice;
 mod rules;
 mod tenant;
+mod usage;
 
 use hedgerow_protocol::{AdminReply, AdminRequest, FormerAccess, TenancyReply, TenancyRequest};
 use serde::{Deserialize, Deserializer};
@@ -16,7 +17,11 @@ pub use self::class::{Class, ClassChange, NewClass};
 pub use self::disks::{DiskChange, DiskCopies, DiskFilter, DiskPage, DiskSpec, NodeCopies};
 pub use self::notice::AccessNotice;
 pub use self::rules::{ChapLogin, DiskAccess, DiskAccessChange, Qos, QosChange};
-pub use self::tenant::{NewTenant, Tenant, TenantChange, TenantOptions};
+pub use self::tenant::{NewTenant, Tenant, TenantChange};
+pub use self::usage::{
+    DayUsage, Gap, GapKind, RequestCounts, TenantUsage, USAGE_REQUEST_KINDS, Usage, UsageFigures,
+    UsagePeriod,
+};
 use crate::{AdminClient, AdminError, ErrorCode};
 
 /// Tells `null` (`Some(None)`) from an absent key, which `#[serde(default)]` makes `None`.

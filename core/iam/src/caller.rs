@@ -30,6 +30,9 @@ pub enum CredentialError {
          one, or have an admin run `hedgerow recover confirm access-key {0}`"
     )]
     Suspended(String),
+    /// An admin has suspended the key's tenant.
+    #[error("the access key's tenant is suspended")]
+    TenantSuspended,
     /// The token was not issued here, or its key is gone.
     #[error("the session token is not valid, or its access key was deleted")]
     InvalidSession,
@@ -63,6 +66,9 @@ impl Caller {
         stated.extensions.check(&[]).map_err(unreadable)?;
         if let Some(expires) = stated.expires.filter(|expires| *expires <= now) {
             return Err(CredentialError::KeyExpired(expires));
+        }
+        if key.view.is_tenant_suspended() {
+            return Err(CredentialError::TenantSuspended);
         }
         if key.view.extensions.is_suspended() {
             return Err(CredentialError::Suspended(key.view.id.clone()));

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, KeyError, Secret, TenantId, WallTime};
 use hedgerow_protocol::{
-    AccessKeyRecord, AccessKeyView, AccountRecord, BucketEntry, ClassRecord, DestinationView,
-    IoKind, NewBucket, ObjectAction, ObjectError, ObjectReply, Principal, RequestTrace,
-    swift_containers,
+    AccessKeyRecord, AccessKeyView, AccountRecord, Amounts, BucketEntry, ClassRecord,
+    DestinationView, IoKind, NewBucket, ObjectAction, ObjectError, ObjectReply, Principal,
+    RequestTrace, swift_containers,
 };
 
 type Answer<T> = BoxFuture<'static, Result<T, ObjectError>>;
@@ -19,6 +19,8 @@ pub struct Account {
     pub tenant: TenantId,
     /// Its quota.
     pub quota_bytes: Option<u64>,
+    /// No client may reach its data.
+    pub is_suspended: bool,
     /// Its record.
     pub record: AccountRecord,
     /// The record's revision, for compare-and-set.
@@ -91,6 +93,12 @@ pub trait ObjectService: Send + Sync {
 
     /// The access key with this id. A new one works at once, a deleted one for 2 s at most.
     fn access_key(&self, id: &str) -> Answer<Option<Arc<AccessKeyRecord>>>;
+
+    /// Notes that a request was authenticated with the access key of this id.
+    fn note_key_use(&self, _id: &str) {}
+
+    /// Adds a client's traffic to the usage of `tenant`.
+    fn count_usage(&self, _tenant: TenantId, _amounts: Amounts) {}
 
     /// Every access key, for binding a grant to the one that has a name now.
     fn access_keys(&self) -> Answer<Vec<AccessKeyView>> {

@@ -12,8 +12,8 @@ use hedgerow_env::mutants::{Mutant, active};
 use hedgerow_env::{BoxFuture, Env, Expansion, Knob, VirtualDiskId};
 use hedgerow_iam::{Caller, CredentialError, key_of_session};
 use hedgerow_protocol::{
-    BucketConfig, BucketEntry, ObjectAction, ObjectError, ObjectReply, RequestScope, encode,
-    is_access_key_id,
+    AccessKeyRecord, Amounts, BucketConfig, BucketEntry, ObjectAction, ObjectError, ObjectReply,
+    RequestFacts, RequestScope, encode, is_access_key_id,
 };
 
 use crate::{Bucket, ObjectService};
@@ -34,6 +34,10 @@ const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A step that waits asks this often whether its bucket has got a speed limit.
 const LIMIT_CHECK_PERIOD: Duration = Duration::from_secs(1);
+
+/// A step of a transfer waits this long to learn of a suspension, so that an election of the root
+/// holds it up little.
+const RECHECK_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Configurations with their sizes.
 #[derive(Default)]
@@ -59,7 +63,15 @@ impl Configs {
 
 /// The buckets of a cluster. Clones share one cache.
 #[derive(Clone)]
-pub struct ObjectStore(Arc<Inner>, RequestScope);
+pub struct ObjectStore(Arc<Inner>, RequestScope, Audience);
+
+/// Whom a store works for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Audience {
+    Operators,
+    /// They reach no bucket of a suspended tenant.
+    Clients,
+}
 
 struct Inner {
     env: Env,
@@ -78,13 +90,46 @@ impl ObjectStore {
             configs: Mutex::default(),
             handing_over: tokio::sync::Mutex::default(),
         };
-        Self(Arc::new(inner), RequestScope::default())
+        Self(
+            Arc::new(inner),
+            RequestScope::default(),
+            Audience::Operators,
+        )
+    }
+
+    /// The same buckets, but for those of suspended tenants.
+    #[must_use]
+    pub fn for_clients(&self) -> Self {
+        Self(Arc::clone(&self.0), self.1.clone(), Audience::Clients)
+    }
+
+    /// Refuses a client the bucket of a suspended tenant.
+    pub(crate) fn check_open(&self, bucket: &BucketEntry) -> Result<(), ObjectError> {
+        match self.2 == Audience::Clients && bucket.disk.owner_terms().is_suspended {
+            true => Err(ObjectError::Denied(
+                "the bucket's tenant is suspended".into(),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// The same for a transfer that has begun, whose entry may be hours old.
+    async fn check_still_open(&self, bucket: &BucketEntry) -> Result<(), ObjectError> {
+        let record = &bucket.disk.record;
+        if self.2 == Audience::Operators || record.tenant.0 == 0 {
+            return Ok(());
+        }
+        let finding = self.service().find(&record.name, false);
+        match self.env().timeout(RECHECK_TIMEOUT, finding).await {
+            Ok(Ok(found)) if found.disk.record.disk == record.disk => self.check_open(&found),
+            _ => Ok(()),
+        }
     }
 
     /// The same buckets for one client's request.
     #[must_use]
     pub fn within(&self, scope: &RequestScope) -> Self {
-        Self(Arc::clone(&self.0), scope.clone())
+        Self(Arc::clone(&self.0), scope.clone(), self.2)
     }
 
     /// The request that it works for.
@@ -107,7 +152,7 @@ impl ObjectStore {
         (action, data): (ObjectAction, Bytes),
         has_begun: bool,
     ) -> BoxFuture<'static, Result<(ObjectReply, Bytes), ObjectError>> {
-        let RequestScope { trace, host } = &self.1;
+        let RequestScope { trace, host, .. } = &self.1;
         let has_responded = host.as_ref().is_some_and(|host| host.has_responded());
         if has_begun || has_responded || action.continues_transfer() {
             return Box::pin(
@@ -138,6 +183,7 @@ impl ObjectStore {
         mut data: Bytes,
     ) -> Result<(ObjectReply, Bytes), ObjectError> {
         let (env, trace) = (self.env(), &self.1.trace);
+        self.check_still_open(&bucket).await?;
         if matches!(action, ObjectAction::Open { .. }) {
             data = Bytes::from_static(ObjectAction::CONTINUES);
         }
@@ -208,6 +254,7 @@ impl ObjectStore {
             true => self.service().access_key(id).await?,
             false => None,
         };
+        self.note_key(key.as_deref());
         let now = self.env().cluster_time().estimate;
         Ok((key.ok_or(CredentialError::UnknownKey)).and_then(|key| Caller::of_key(key, now)))
     }
@@ -224,11 +271,31 @@ impl ObjectStore {
             Some(id) => self.service().access_key(&id).await?,
             None => None,
         };
+        self.note_key(key.as_deref());
         let (key, now) = (
             key.ok_or(CredentialError::InvalidSession),
             self.env().cluster_time(),
         );
         Ok(key.and_then(|key| Caller::of_session(key, token, now.estimate)))
+    }
+
+    /// Takes note of a client's request that has ended: of its key's use, and of the `amounts` that
+    /// it adds to a tenant's usage.
+    pub fn note_served(&self, facts: &RequestFacts, amounts: Amounts) {
+        if let Some(key) = facts.key.as_ref().filter(|_| facts.is_authenticated) {
+            self.service().note_key_use(key);
+        }
+        self.service().count_usage(facts.payer, amounts);
+    }
+
+    /// Only a key that exists is noted: what a client sends as an id may be its secret.
+    fn note_key(&self, key: Option<&AccessKeyRecord>) {
+        if let Some(AccessKeyRecord { view, .. }) = key {
+            self.1.notes.note(|facts| {
+                (facts.key, facts.tenant) = (Some(view.id.clone()), view.tenant_name.clone());
+                facts.payer = view.tenant;
+            });
+        }
     }
 
     /// The bucket of this name, with its configuration as it is now.
@@ -252,6 +319,7 @@ impl ObjectStore {
     /// # Errors
     /// [`ObjectError`].
     pub async fn describe(&self, entry: Arc<BucketEntry>) -> Result<Bucket, ObjectError> {
+        self.check_open(&entry)?;
         let bucket = self.describe_as_stored(entry).await?;
         match bucket.is_handover_due() {
             true => bucket.complete_handover().boxed().await,

@@ -37,6 +37,7 @@ mod shares;
 mod start;
 mod state_format;
 mod stores;
+mod tenants;
 #[cfg(test)]
 mod tests;
 mod upgrade;

@@ -6,7 +6,7 @@
 mod process;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use futures_util::future::{Either, select};
 use hedgerow_disk::Recovery;
@@ -50,6 +50,7 @@ use crate::service::{NodeEndpoint, NodeService};
 use crate::shares::ShareVisitor;
 use crate::start;
 use crate::stores::Stores;
+use crate::tenants::{self, UsageReports};
 use crate::upgrade::gate;
 use crate::watch;
 
@@ -74,6 +75,7 @@ struct Inner {
     admin_state: Arc<AdminState>,
     security: Arc<Mutex<Option<SecurityReport>>>,
     scraped_status: Arc<StatusCache>,
+    usage: OnceLock<Arc<UsageReports>>,
 }
 
 impl Node {
@@ -198,6 +200,7 @@ impl Node {
             own,
             claimed: Arc::default(),
             scraped_status: Arc::default(),
+            usage: OnceLock::new(),
             admin_state,
             security: Arc::default(),
         }));
@@ -228,6 +231,7 @@ impl Node {
             inspector: Arc::clone(&inner.admin_state.inspector),
             recovery: inner.admin_state.recovery.clone(),
             dumps: Dumps::default(),
+            arbiter: Mutex::default(),
         });
         inner
             .rpc
@@ -391,8 +395,15 @@ impl Node {
         let mut parts = AdminParts::new(inner.env.clone(), inner.rpc.clone(), inner.groups.clone());
         if let Some(proxy) = running.proxy() {
             parts.secret_keys = proxy.secret_keys().clone();
+            parts.tenants = proxy.tenants().clone();
             parts.proxy = Some(proxy);
         }
+        let (env, groups, own) = (&inner.env, &inner.groups, inner.own.node);
+        (inner.usage)
+            .get_or_init(|| UsageReports::start(env, groups, &inner.stores, parts.tenants.clone()));
+        let asking =
+            tenants::keep_allotted(env.clone(), groups.clone(), own, parts.tenants.clone());
+        env.spawn("allotments", asking);
         parts.catalog = running.volumes();
         parts.signer = Arc::clone(&inner.admin_state.signer);
         parts.dialer = Arc::clone(&inner.admin_state.peer_dialer);
@@ -419,6 +430,7 @@ impl Node {
         }
         let emptying = Arc::clone(admin.trash()).keep_emptied(running.root_finder());
         inner.env.spawn("trash", emptying);
+        env.spawn("usage-samples", admin.keep_sampled(running.root_finder()));
         let (tasks, scrubs) = (Arc::clone(admin.tasks()), Arc::clone(&inner.scrubs));
         (inner.env).spawn("scrubs", tasks.follow_scrubs(inner.own.node, scrubs));
         let kms = Arc::clone(admin.kms());
@@ -734,7 +746,8 @@ impl Node {
         Box::pin(async move {
             self.leave_pair().await;
             self.0.objects.shutdown().await;
-            self.0.running.shutdown().await;
+            let usage = self.0.usage.get().map(Arc::as_ref);
+            self.0.running.shutdown(usage).await;
             self.0.rpc.shutdown().await;
             self.0.stores.close().await;
         })

@@ -34,6 +34,7 @@ use crate::gateways::{self, Gateway};
 use crate::pair::{Pair, Served};
 use crate::shares::Shares;
 use crate::stores::Stores;
+use crate::tenants::UsageReports;
 
 /// Pause before the root's replica is tried again that found no room: room comes back by deletions.
 const ROOM_PAUSE: Duration = Duration::from_secs(2);
@@ -461,7 +462,7 @@ impl Running {
     }
 
     /// Stops what runs, clients first.
-    pub(crate) async fn shutdown(&self) {
+    pub(crate) async fn shutdown(&self, usage: Option<&UsageReports>) {
         if let Some(volumes) = self.volumes() {
             volumes.stop();
         }
@@ -469,6 +470,9 @@ impl Running {
         join_all(gateways.iter().map(|gateway| gateway.stop())).await;
         if let Some(shares) = self.shares() {
             shares.shutdown().await;
+        }
+        if let Some(usage) = usage {
+            usage.finish().await;
         }
         if let Some(proxy) = self.proxy() {
             proxy.shutdown().await;

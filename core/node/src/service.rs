@@ -24,6 +24,7 @@ use crate::recovery::dumps::Dumps;
 use crate::recovery::mode::RecoveryMode;
 use crate::roles::Running;
 use crate::stores::Stores;
+use crate::tenants::Arbiter;
 
 /// Serves [`NodeRequest`].
 pub(crate) struct NodeService {
@@ -49,6 +50,7 @@ pub(crate) struct NodeService {
     /// Set on a node that was started with `--recovery`.
     pub(crate) recovery: Option<Arc<RecoveryMode>>,
     pub(crate) dumps: Dumps,
+    pub(crate) arbiter: Mutex<Arbiter>,
 }
 
 /// The RPC service around it.
@@ -105,6 +107,7 @@ fn is_for_blanks(request: &NodeRequest) -> bool {
             | NodeRequest::RefusedHosts
             | NodeRequest::Room(_)
             | NodeRequest::ClientsOf(_)
+            | NodeRequest::Allot(_)
             | NodeRequest::Recovery(_)
             | NodeRequest::ChangePool { .. }
             | NodeRequest::ChangeExpectedPool { .. }
@@ -177,6 +180,7 @@ impl NodeService {
             NodeRequest::ObjectEndpoints => NodeReply::ObjectEndpoints(self.object_endpoints()),
             NodeRequest::Clients => NodeReply::Clients(self.running.clients()),
             NodeRequest::ClientsOf(disks) => self.clients_of(disks),
+            NodeRequest::Allot(demands) => self.allot(&demands),
             NodeRequest::RefusedHosts => self.refused_hosts().await,
             NodeRequest::Room(kind) => NodeReply::Room(self.room(kind)),
             NodeRequest::Relay { to, request } => self.groups.pass_on(&to, request).await,
@@ -190,6 +194,11 @@ impl NodeService {
         disks.sort_unstable();
         clients.retain(|(disk, _)| disks.binary_search(disk).is_ok());
         NodeReply::Clients(clients)
+    }
+
+    fn allot(&self, demands: &hedgerow_protocol::SpeedDemands) -> NodeReply {
+        let mut arbiter = self.arbiter.lock().expect("no panic under this lock");
+        NodeReply::Allotted(arbiter.answer(demands, self.env.now()))
     }
 
     fn room(&self, kind: HeldKind) -> u32 {

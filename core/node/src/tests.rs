@@ -67,6 +67,7 @@ mod stage;
 mod stopping;
 mod suspension;
 mod tasks;
+mod tenant_terms;
 mod tenants;
 mod versions;
 mod watching;

@@ -247,6 +247,7 @@ impl AdminRequest {
             }
             Self::Conditional { .. }
             | Self::Trash(_)
+            | Self::Tenancy(crate::TenancyRequest::Usage(_))
             | Self::ReportRefusedHosts
             | Self::Buckets(
                 crate::BucketRequest::Versions(_) | crate::BucketRequest::Import { .. },

@@ -279,10 +279,11 @@ pub struct QosLimits {
 }
 
 impl crate::DiskEntry {
-    /// Its speed limits; `None` if it has none.
+    /// The lower of its own speed limits and its owner's; `None` if neither has any.
     #[must_use]
     pub fn speed_limits(&self) -> Option<QosLimits> {
-        Some(self.access_rules().ok()?.qos).filter(|limits| *limits != QosLimits::default())
+        let own = self.access_rules().ok()?.qos;
+        Some(own.and(self.owner_terms().limits)).filter(QosLimits::has_any)
     }
 }
 
@@ -304,6 +305,22 @@ impl QosLimits {
             ));
         }
         Ok(())
+    }
+
+    /// Whether either limit is set.
+    #[must_use]
+    pub fn has_any(&self) -> bool {
+        *self != Self::default()
+    }
+
+    /// The lower of each limit here and in `other`.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        let lower = |own: Option<u64>, other| own.into_iter().chain(other).min();
+        Self {
+            iops: lower(self.iops, other.iops),
+            bytes_per_second: lower(self.bytes_per_second, other.bytes_per_second),
+        }
     }
 
     /// Whether neither limit is higher than that of `other`.

@@ -174,6 +174,7 @@ impl RootCommand {
             | Self::ReportDrains(_) => LEVEL_HEALING,
             Self::Judge(_) | Self::ReportStores(_) => LEVEL_HEALING,
             Self::GrantCompactor { .. } => LEVEL_HEALING,
+            Self::Tenancy(TenancyCommand::Usage(_)) => LEVEL_SAFE_DEFAULTS,
             Self::ChangeRecord(_) | Self::Audit(_) | Self::Tenancy(_) => LEVEL_MANAGEMENT,
             Self::Snapshots(SnapshotCommand::SetTieredSchedule { .. }) => LEVEL_SAFE_DEFAULTS,
             Self::Snapshots(_) => LEVEL_SNAPSHOTS,
@@ -267,7 +268,9 @@ impl GroupBody {
         match self {
             Self::Root(RootRequest::Query(RootQuery::Trash(_)))
             | Self::Root(RootRequest::Query(RootQuery::Tenancy(
-                crate::TenancyQuery::ChangesSince(_),
+                crate::TenancyQuery::ChangesSince(_)
+                | crate::TenancyQuery::Usage(_)
+                | crate::TenancyQuery::LastUses(_),
             )))
             | Self::Shard(ShardRequest::StoreCopies(..) | ShardRequest::ReplicationOf(..)) => 28,
             Self::Shard(ShardRequest::Damage(query))

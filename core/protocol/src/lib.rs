@@ -173,7 +173,7 @@ pub use relocation::*;
 pub use removed::Removed;
 pub use replicas::*;
 pub use replication::*;
-pub use request_scope::{RequestHost, RequestScope};
+pub use request_scope::{RequestFacts, RequestHost, RequestNotes, RequestScope};
 pub use request_trace::*;
 pub use root::*;
 pub use rows::*;

@@ -129,6 +129,8 @@ pub enum NodeRequest {
     Room(HeldKind),
     /// As [`NodeRequest::Clients`], for these disks. Since protocol version 28.
     ClientsOf(Vec<VirtualDiskId>),
+    /// Divide tenants' speed limits; answered [`NodeReply::Allotted`]. Since protocol version 28.
+    Allot(crate::SpeedDemands),
 }
 
 /// What a node attaches for all nodes' clients.
@@ -148,7 +150,8 @@ impl NodeRequest {
             Self::RefusedHosts
             | Self::ChangeExpectedPool { .. }
             | Self::Room(_)
-            | Self::ClientsOf(_) => 28,
+            | Self::ClientsOf(_)
+            | Self::Allot(_) => 28,
             _ => crate::OLDEST_PROTOCOL_VERSION,
         }
     }
@@ -264,6 +267,8 @@ pub enum NodeReply {
     RefusedHosts(Vec<crate::RefusedHost>),
     /// To `Room`.
     Room(u32),
+    /// To `Allot`, in the order of its tenants.
+    Allotted(Vec<crate::Allotment>),
 }
 
 envelope! {

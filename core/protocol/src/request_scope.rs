@@ -2,9 +2,9 @@
 //!
 //! Does not: leave the node.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use hedgerow_env::{BoxFuture, VirtualDiskId};
+use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId};
 
 use crate::RequestTrace;
 
@@ -31,4 +31,60 @@ pub struct RequestScope {
     pub trace: RequestTrace,
     /// Its server.
     pub host: Option<Arc<dyn RequestHost>>,
+    /// What is learned of it, for usage and the access log.
+    pub notes: RequestNotes,
+}
+
+/// What a gateway has learned of a request. It holds no secret.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RequestFacts {
+    /// The id in its response.
+    pub id: Option<String>,
+    /// The id of the access key that it names, if that key exists.
+    pub key: Option<String>,
+    /// The id of its Keystone user.
+    pub user: Option<String>,
+    /// Its credentials were verified.
+    pub is_authenticated: bool,
+    /// The name of the tenant of the key or the user.
+    pub tenant: Option<String>,
+    /// The bucket or container that it names.
+    pub bucket: Option<String>,
+    /// The object that it names.
+    pub object: Option<String>,
+    /// The tenant whose usage it is: the owner of the bucket or the account.
+    pub payer: TenantId,
+    /// The name of the owner of the bucket or the account.
+    pub owner: Option<String>,
+    /// The size of what it uploads, if its body holds more than that.
+    pub content_bytes: Option<u64>,
+    /// The code of its error.
+    pub error: Option<String>,
+}
+
+/// The [`RequestFacts`] of one request. Clones share them, and the default keeps none.
+#[derive(Clone, Default)]
+pub struct RequestNotes(Option<Arc<Mutex<RequestFacts>>>);
+
+impl RequestNotes {
+    /// Notes that are kept.
+    #[must_use]
+    pub fn kept() -> Self {
+        Self(Some(Arc::default()))
+    }
+
+    /// Changes the facts, if any are kept.
+    pub fn note(&self, change: impl FnOnce(&mut RequestFacts)) {
+        if let Some(facts) = &self.0 {
+            change(&mut facts.lock().expect("no panic under this lock"));
+        }
+    }
+
+    /// Takes the facts out.
+    #[must_use]
+    pub fn take(&self) -> RequestFacts {
+        let mut taken = RequestFacts::default();
+        self.note(|facts| taken = std::mem::take(facts));
+        taken
+    }
 }

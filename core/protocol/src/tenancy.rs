@@ -12,8 +12,10 @@ mod marks;
 mod request;
 mod snapshot_quota;
 mod tenant;
+mod terms;
+mod usage;
 
-use hedgerow_env::{Generation, TenantId, VirtualDiskId};
+use hedgerow_env::{Generation, TenantId, VirtualDiskId, WallTime};
 use serde::{Deserialize, Serialize};
 
 pub use self::class::*;
@@ -24,7 +26,9 @@ pub use self::marks::*;
 pub use self::request::*;
 pub use self::snapshot_quota::*;
 pub use self::tenant::*;
-use crate::{AccessRules, DiskEntries, DiskRecord, NewDisk, PolicyChange};
+pub use self::terms::*;
+pub use self::usage::*;
+use crate::{AccessRules, DiskEntries, DiskRecord, NewDisk, PolicyChange, RecordTable};
 
 /// A command of the root's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +78,8 @@ pub enum TenancyCommand {
         /// Only if it is not in use.
         unless_attached: bool,
     },
+    /// Counts what tenants use. Level 25.
+    Usage(UsageCommand),
 }
 
 /// A disk's owner, class and rules.
@@ -113,6 +119,11 @@ pub enum TenancyQuery {
     /// As [`TenancyQuery::EntriesUnless`], and answered [`TenancyAnswer::Changes`] if the root still
     /// knows those since that revision. Since protocol version 28.
     ChangesSince(u64),
+    /// Answered [`TenancyAnswer::Usage`]. Since protocol version 28.
+    Usage(UsageQuery),
+    /// When the tokens or the access keys were used last; answered [`TenancyAnswer::LastUses`].
+    /// Since protocol version 28.
+    LastUses(RecordTable),
 }
 
 /// The root's answer to a [`TenancyQuery`].
@@ -145,6 +156,10 @@ pub enum TenancyAnswer {
         /// Those of them that exist, with all that the list says of the cluster.
         entries: DiskEntries,
     },
+    /// What tenants have used.
+    Usage(Box<UsagePage>),
+    /// The keys of the records that have been used, in order, with the times.
+    LastUses(Vec<(String, WallTime)>),
 }
 
 /// A change to a setting that can be unset.

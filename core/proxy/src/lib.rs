@@ -29,6 +29,8 @@ mod unit;
 
 mod metrics;
 
+mod qos;
+
 mod stalls;
 
 mod gate;
@@ -100,6 +102,7 @@ pub use lease::Lease;
 pub use metrics::{DiskTotals, GatewayMeter, IoMetrics};
 pub use pieces::{Piece, pieces};
 pub use proxy::{Proxy, StandbyWriter};
+pub use qos::{DiskTerms, TenantMeter, Tenants};
 pub use read::{CacheAudit, SnapshotReadError, SnapshotReader};
 pub use recovery::StagingStep;
 pub use rows::Transacted;

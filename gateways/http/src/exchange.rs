@@ -10,24 +10,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{InFlight, Instant, RunningRequest, Slot};
-use hedgerow_protocol::{IoKind, IoStage, RequestScope, RequestTrace, RequestWait};
+use hedgerow_protocol::{IoKind, IoStage, RequestNotes, RequestScope, RequestTrace, RequestWait};
 use http_body_util::{BodyExt as _, Empty, Full};
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use hyper::header::{self, HeaderValue};
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode, Uri};
 
 use crate::accept::Source;
 use crate::budget::{Accounts, Need};
 use crate::limits::{
     BUFFER_BYTES, DOCUMENT_BYTES, DOWNLOAD_BYTES, FIRST_PIECE_BYTES, SMALL_BODY_BYTES, UPLOAD_BYTES,
 };
-use crate::metrics::Sample;
 use crate::pace::Activity;
 use crate::request_body::{Received, RequestBody};
 use crate::request_memory::RequestMemory;
 use crate::server::Shared;
 use crate::watched::Watch;
-use crate::{Body, BodyError, Client, Handler, Operation};
+use crate::{Body, BodyError, Client, Handler, Operation, Served};
 
 /// For a request that no handler has named.
 const OTHER: Operation = Operation("other");
@@ -81,6 +80,9 @@ pub(crate) struct Exchange {
     watch: Watch,
     source: Source,
     began: Instant,
+    method: Method,
+    uri: Uri,
+    notes: RequestNotes,
     operation: Operation,
     status: Option<StatusCode>,
     received: Arc<Received>,
@@ -106,6 +108,9 @@ impl Exchange {
             server,
             watch,
             source,
+            method: Method::GET,
+            uri: Uri::default(),
+            notes: RequestNotes::kept(),
             operation: OTHER,
             status: None,
             received: Arc::default(),
@@ -126,6 +131,7 @@ impl Exchange {
         slot: &Slot,
     ) -> Result<Response<ResponseBody>, Unanswered> {
         self.running = Some(slot.request());
+        (self.method, self.uri) = (request.method().clone(), request.uri().clone());
         if let Some(drain) = self.server.drain.get() {
             let is_admitted = self.in_flight.insert(drain.enter().await).is_admitted();
             refusal = refusal.or((!is_admitted).then_some(Refusal::HandingOver));
@@ -188,6 +194,7 @@ impl Exchange {
         request.extensions_mut().insert(RequestScope {
             trace: self.trace.clone(),
             host: Some(Arc::<RequestMemory>::clone(&memory)),
+            notes: self.notes.clone(),
         });
         match is_download {
             true => self.download(request, &memory).await,
@@ -243,13 +250,21 @@ impl Drop for Exchange {
         if self.status.is_some_and(|status| !status.is_server_error()) {
             self.trace.succeed(received_bytes + self.sent_bytes);
         }
-        self.server.metrics.record(&Sample {
+        let server = &self.server;
+        let served = Served {
+            facts: self.notes.take(),
+            method: std::mem::take(&mut self.method),
+            uri: std::mem::take(&mut self.uri),
+            address: self.source.0,
             operation: self.operation,
             status: self.status,
             duration: self.server.env.now().since(self.began),
             received_bytes,
             sent_bytes: self.sent_bytes,
-        });
+        };
+        server.metrics.record(&served);
+        server.handler.served(&served);
+        (server.access_log.iter()).for_each(|log| log.add(server.protocol, &served));
     }
 }
 

@@ -1,11 +1,12 @@
-//! The HTTP server of the object gateways: connections, TLS, limits on size and time, and metrics.
-//! Also the only HTTP [`client`], and on it the delivery to each [`webhook`].
+//! The HTTP server of the object gateways: connections, TLS, limits on size and time, metrics, and
+//! the access log. Also the only HTTP [`client`], and on it the delivery to each [`webhook`].
 //!
 //! Invariants: a body that is cut short ends in an error; only time spent waiting for the client
 //! counts against it. The limits are in `limits`.
 //! Does not: know S3 or Swift, speak HTTP/2, or run in the simulator.
 
 pub mod accept;
+mod access_log;
 mod budget;
 pub mod client;
 mod connection;
@@ -15,6 +16,7 @@ mod metrics;
 mod pace;
 mod request_body;
 mod request_memory;
+mod served;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -28,6 +30,8 @@ use bytes::Bytes;
 use hedgerow_env::BoxFuture;
 use hedgerow_protocol::{IoKind, RequestTrace};
 
+pub use self::access_log::{AccessLog, Lines};
+pub use self::served::Served;
 pub use self::server::Server;
 
 /// The body of a request or a response. An error in a response's breaks the connection off.
@@ -77,6 +81,9 @@ pub trait Handler: Send + Sync + 'static {
         RequestTrace::default()
     }
 
+    /// Takes note of a request that has ended.
+    fn served(&self, _request: &Served) {}
+
     /// Whether the body of `request` may be read whole, up to 4 MiB, and not piece by piece.
     fn may_buffer_body(&self, request: &hyper::Request<Body>) -> bool {
         request.method() != hyper::Method::PUT
@@ -102,4 +109,6 @@ pub struct ServerConfig {
     pub listen: String,
     /// HTTPS; `None` for plain HTTP.
     pub tls: Option<Arc<rustls::ServerConfig>>,
+    /// Where its requests are logged.
+    pub access_log: Option<AccessLog>,
 }

@@ -2,23 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use hedgerow_env::Env;
 use hedgerow_env::metrics::{Counter, Histogram, Unit};
 use hyper::StatusCode;
 
-use crate::Operation;
-
-/// One request, once its response has ended.
-pub(crate) struct Sample {
-    pub(crate) operation: Operation,
-    /// `None` if the connection was closed without a response.
-    pub(crate) status: Option<StatusCode>,
-    pub(crate) duration: Duration,
-    pub(crate) received_bytes: u64,
-    pub(crate) sent_bytes: u64,
-}
+use crate::Served;
 
 struct Series {
     requests: Counter,
@@ -43,7 +32,7 @@ impl Metrics {
         }
     }
 
-    pub(crate) fn record(&self, sample: &Sample) {
+    pub(crate) fn record(&self, sample: &Served) {
         let mut all = self.series.lock().expect("no panic under this lock");
         let series = all
             .entry((sample.operation.0, sample.status))
@@ -64,7 +53,7 @@ impl Metrics {
         self.env.metrics().counter(name, help, &labels).increment();
     }
 
-    fn register(&self, sample: &Sample) -> Series {
+    fn register(&self, sample: &Served) -> Series {
         let status = sample.status.as_ref().map_or("none", StatusCode::as_str);
         let labels = [
             ("protocol", self.protocol),

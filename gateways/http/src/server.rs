@@ -18,7 +18,7 @@ use crate::budget::Budget;
 use crate::exchange::Refusal;
 use crate::limits::{CONNECTIONS_MAX, REFUSAL_TIMEOUT, SOURCE_CONNECTIONS_MAX, STOP_TIMEOUT};
 use crate::metrics::Metrics;
-use crate::{Handler, ServerConfig, connection};
+use crate::{AccessLog, Handler, ServerConfig, connection};
 
 /// Serves until it is stopped or dropped. Dropping it cuts all connections at once.
 pub struct Server {
@@ -41,6 +41,7 @@ pub(crate) struct Shared {
     pub(crate) budget: Budget,
     pub(crate) connections: Connections,
     pub(crate) metrics: Metrics,
+    pub(crate) access_log: Option<AccessLog>,
     pub(crate) drain: OnceLock<Drain>,
     pub(crate) stopping: Flag,
     dropped: Flag,
@@ -80,6 +81,7 @@ impl Server {
                 handler,
                 budget: Budget::new(env.client_memory()),
                 metrics: Metrics::new(env.clone(), config.protocol),
+                access_log: config.access_log,
                 drain: OnceLock::new(),
                 stopping: Flag::new(),
                 dropped: Flag::new(),

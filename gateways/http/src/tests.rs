@@ -96,6 +96,7 @@ impl Stage {
             protocol: "s3",
             listen: ADDRESS.into(),
             tls: None,
+            access_log: None,
         };
         let server = Server::start(env.clone(), config, Arc::new(Script(env.clone())));
         let server = Some(server.await.unwrap());

@@ -139,6 +139,7 @@ impl From<CredentialError> for Error {
     fn from(error: CredentialError) -> Self {
         match error {
             CredentialError::InvalidSession => error!(InvalidToken, "{error}"),
+            CredentialError::TenantSuspended => error!(AccessDenied, "{error}"),
             CredentialError::SessionExpired(_) => error!(ExpiredToken, "{error}"),
             _ => error!(InvalidAccessKeyId, "{error}"),
         }

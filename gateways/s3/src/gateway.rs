@@ -7,10 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use hedgerow_env::{BoxFuture, Env};
-use hedgerow_http::{Body, BodyError, Client, Handler};
+use hedgerow_http::{Body, BodyError, Client, Handler, Served};
 use hedgerow_namespace::{Bucket, ObjectStore};
 use hedgerow_protocol::{
-    AccessKeyView, EventOrigin, IoKind, RequestTrace, UploadMethod, check_bucket_name,
+    AccessKeyView, EventOrigin, IoKind, RequestScope, RequestTrace, UploadMethod, check_bucket_name,
 };
 use hedgerow_swift::LargeObjects;
 use http_body_util::BodyExt as _;
@@ -98,6 +98,10 @@ impl Handler for Gateway {
         self.store.service().trace(kind)
     }
 
+    fn served(&self, request: &Served) {
+        self.store.note_served(&request.facts, request.amounts());
+    }
+
     fn working_bytes(&self, request: &hyper::Request<Body>, body_bytes: u64) -> u64 {
         let is_named = |wanted: &str| {
             let mut parameters = request.uri().query().unwrap_or_default().split('&');
@@ -126,10 +130,16 @@ impl Handler for Gateway {
                 operation: "Unknown",
                 cors: Vec::new(),
             };
+            let scope = request.extensions().get::<RequestScope>();
+            let notes = scope.map(|scope| scope.notes.clone()).unwrap_or_default();
+            notes.note(|facts| facts.id = Some(id.clone()));
             let mut response = match self.respond(client, request, &id, &mut labels).await {
                 Ok(response) => response,
                 Err(error) if error.is_unknown => return None,
-                Err(error) => error.into_response(&id),
+                Err(error) => {
+                    notes.note(|facts| facts.error = Some(error.code.as_str().into()));
+                    error.into_response(&id)
+                }
             };
             response.set("x-amz-request-id", id);
             for (name, value) in labels.cors {
@@ -154,6 +164,7 @@ impl Gateway {
         config: S3Config,
         options: S3Options,
     ) -> std::result::Result<Self, String> {
+        let store = store.for_clients();
         let first = store.env().random("s3-request-id").bits();
         Ok(Self {
             issuers: Issuers::new(store.env(), &options.issuers)?,
@@ -170,7 +181,13 @@ impl Gateway {
     pub(crate) async fn bucket(&self, name: &str, request: &Request) -> Result<Bucket> {
         check_bucket_name(name).map_err(|reason| error!(InvalidBucketName, "{reason}"))?;
         let store = self.store.within(&request.scope);
-        Ok(store.bucket(name).await?)
+        let bucket = store.bucket(name).await?;
+        if name == request.bucket {
+            let disk = &bucket.entry().disk;
+            let owner = (disk.record.tenant, disk.labels().tenant);
+            (request.scope.notes).note(|facts| (facts.payer, facts.owner) = owner);
+        }
+        Ok(bucket)
     }
 
     async fn respond(
@@ -182,6 +199,7 @@ impl Gateway {
     ) -> Result<Response> {
         let (parts, body) = request.into_parts();
         let request = Request::parse(&parts, &self.config.domains)?;
+        request.note_names();
         if request.method == Method::OPTIONS {
             labels.operation = "Preflight";
             labels.cors = cors::preflight(&self, &request).await?;
@@ -218,6 +236,7 @@ impl Gateway {
         // A form is signed by its fields.
         if operation != Operation::PostObject {
             signed = signature::authenticate(&self, &mut request, uri).await?;
+            (request.scope.notes).note(|facts| facts.is_authenticated = signed.is_some());
         }
         Ok(Call {
             gateway: self,

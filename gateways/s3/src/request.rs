@@ -92,6 +92,13 @@ impl Request {
         })
     }
 
+    /// Tells the access log of its bucket and key.
+    pub(crate) fn note_names(&self) {
+        let given = |name: &String| (!name.is_empty()).then(|| name.clone());
+        let names = (given(&self.bucket), given(&self.key));
+        (self.scope.notes).note(|facts| (facts.bucket, facts.object) = names);
+    }
+
     /// Presigned URLs carry `x-amz-*` headers as parameters.
     pub(crate) fn adopt_header_parameters(&mut self) -> Result {
         for (name, value) in &self.query {

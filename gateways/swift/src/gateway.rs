@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, event};
-use hedgerow_http::{Body, Client, Handler, Operation};
+use hedgerow_http::{Body, Client, Handler, Operation, Served};
 use hedgerow_namespace::ObjectStore;
 use hedgerow_protocol::{IoKind, RequestTrace};
 use hyper::{Method, StatusCode, Uri};
@@ -51,6 +51,10 @@ impl Handler for Gateway {
         self.store.service().trace(kind)
     }
 
+    fn served(&self, request: &Served) {
+        self.store.note_served(&request.facts, request.amounts());
+    }
+
     fn handle(
         self: Arc<Self>,
         client: Client,
@@ -62,6 +66,10 @@ impl Handler for Gateway {
             let id = format!("tx{}-{number:010x}", self.id_prefix);
             let (name, mut response) = match Request::parse(client, &head, &id) {
                 Ok(request) => {
+                    request
+                        .scope
+                        .notes
+                        .note(|facts| facts.id = Some(id.clone()));
                     let request = Arc::new(request);
                     let outcome = self.route(&request, body).await;
                     let mut response = self.answer(&id, outcome)?;
@@ -95,6 +103,7 @@ impl Gateway {
         if let Some(url) = &config.public_url {
             parse_url(url).ok_or("swift: the public URL must be like https://HOST[:PORT]")?;
         }
+        let store = store.for_clients();
         let aliases = (config.keystone.as_ref()).map(|keystone| keystone.tenants.clone());
         let keystone = (config.keystone).map(|keystone| Keystone::new(store.env(), keystone));
         Ok(Self {
@@ -124,6 +133,11 @@ impl Gateway {
             };
         }
         let target = Target::parse(&request.path)?;
+        let names = (
+            target.container.map(Into::into),
+            target.object.map(Into::into),
+        );
+        (request.scope.notes).note(|facts| (facts.bucket, facts.object) = names);
         if method == "OPTIONS" {
             return cors::preflight(self, request, target).await;
         }
@@ -133,11 +147,14 @@ impl Gateway {
             return Ok(not_allowed(methods));
         }
         let caller = auth::authenticate(self, request, target).await?;
+        request.scope.notes.note(|facts| caller.describe(facts));
         request.check_supported()?;
         let deletes_many = is_bulk || request.is_manifest("delete");
         request.check_change(target.object.is_some() && !deletes_many)?;
         let session = Session::new(Arc::clone(self), Arc::clone(request), caller);
         let tenant = session.tenant(target.account).await?;
+        let owner = (tenant.id, tenant.logged_name());
+        (request.scope.notes).note(|facts| (facts.payer, facts.owner) = owner);
         let mut response = match (target.container, target.object) {
             _ if is_bulk => bulk::delete(&session, &tenant, target.container, body).await,
             (Some(container), Some(key)) => {

@@ -39,6 +39,13 @@ pub(crate) struct Tenant {
     pub(crate) name: String,
 }
 
+impl Tenant {
+    /// `None` for tenant 0.
+    pub(crate) fn logged_name(&self) -> Option<String> {
+        (self.id != TenantId(0)).then(|| self.name.clone())
+    }
+}
+
 pub(crate) struct Names {
     store: ObjectStore,
     /// Tenants by Keystone project, whose catalogue names accounts after projects.
@@ -95,8 +102,13 @@ impl Names {
     /// The tenant's account as it is now.
     pub(crate) async fn account(&self, tenant: &Tenant) -> Result<Account> {
         let account = self.account_named(&tenant.name).await?;
-        (account.filter(|account| account.tenant == tenant.id))
-            .ok_or_else(|| Error::not_found("the account's tenant was deleted"))
+        match account.filter(|account| account.tenant == tenant.id) {
+            None => Err(Error::not_found("the account's tenant was deleted")),
+            Some(account) if account.is_suspended => {
+                Err(Error::forbidden("the account's tenant is suspended"))
+            }
+            Some(account) => Ok(account),
+        }
     }
 
     async fn account_named(&self, name: &str) -> Result<Option<Account>> {

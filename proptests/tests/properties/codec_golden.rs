@@ -83,7 +83,11 @@ macro_rules! for_each_kind {
             hedgerow_protocol::Expiries,
             hedgerow_protocol::HostLogins, hedgerow_protocol::HostLoginsEdit,
             hedgerow_protocol::HostCertificateRecord, hedgerow_protocol::TrashRecord,
-            hedgerow_protocol::KeepTiers)
+            hedgerow_protocol::KeepTiers, hedgerow_protocol::TenantTerms,
+            hedgerow_protocol::TermsEdit, hedgerow_protocol::OwnerTerms,
+            hedgerow_protocol::TenantCountsList, hedgerow_protocol::UsageMonth,
+            hedgerow_protocol::PendingUsage, hedgerow_protocol::Reporters,
+            hedgerow_protocol::UsageSamples, hedgerow_protocol::UnsentUsage)
     };
     (@ $action:ident $arguments:tt $($type:ty),+) => {
         $(for_each_kind!(# $action $arguments $type);)+

@@ -263,6 +263,8 @@ impl Survival {
             "operators",
             "quota",
             "tokens",
+            "usage",
+            "suspension",
             "records",
             "audit",
             "reservations",

@@ -126,6 +126,10 @@ pub(super) const USUAL: &[Scenario] = &[
     Scenario::new("tenants", tenants::tell)
         .claims("masking, dedicated proxies, CHAP for each disk and QoS limits hold for real clients")
         .covers("xtask/src/e2e/tenants.rs core/pages/src/root/tenancy core/node/src/gateways/"),
+    Scenario::new("billing", s3::billing::tell)
+        .claims("a tenant's limit holds over three nodes, and its usage is what fio and boto3 counted")
+        .covers("xtask/src/e2e/s3/billing.rs tests/s3/billing.py core/proxy/src/qos/ \
+             core/node/src/tenants/ core/pages/src/root/usage/"),
     Scenario::new("cache", cache::tell)
         .claims("a client cache is warm after kill -9; a damaged or missing one costs only speed")
         .covers("xtask/src/e2e/cache.rs core/proxy/src/cache/"),

@@ -33,21 +33,22 @@ const STACKS: &[Stack] = &[
     Stack {
         folder: "core/proxy/src/",
         path: &[],
-        modules: "error timeouts pieces place blob codecs unit metrics stalls gate cipher:HeldKeys
-            operation container:Containers transport:Transport lease:DiskLease placement:Placer
-            recovery:Recovery cache:DiskCache fence:Fences pacing:Pacing dedup:Dedup
-            read:MapReader write:BlobWriter stack rows:Rows compaction:Mover log:DiskLog io:DiskIo
-            attachment:Attachment:VirtualDisk compactor:Compactor session:Session proxy:Proxy
-            volumes .",
+        modules: "error timeouts pieces place blob codecs unit metrics qos stalls gate
+            cipher:HeldKeys operation container:Containers transport:Transport lease:DiskLease
+            placement:Placer recovery:Recovery cache:DiskCache fence:Fences pacing:Pacing
+            dedup:Dedup read:MapReader write:BlobWriter stack rows:Rows compaction:Mover
+            log:DiskLog io:DiskIo attachment:Attachment:VirtualDisk compactor:Compactor
+            session:Session proxy:Proxy volumes .",
     },
     Stack {
         folder: "core/node/src/",
         path: &[],
         modules:
             "config error control inspector forwarding reserve state_format marker stores pools
-            bootstrap recovery holding shares:Shares gateways pair roles:Running objects:Objects
-            mirroring:MirrorDriver compaction drives:Drives drive_watch conditions:Conditions watch
-            metrics admin refresh removal rollback service start upgrade node:Node .",
+            bootstrap recovery tenants holding shares:Shares gateways pair roles:Running
+            objects:Objects mirroring:MirrorDriver compaction drives:Drives drive_watch
+            conditions:Conditions watch metrics admin refresh removal rollback service start upgrade
+            node:Node .",
     },
     Stack {
         folder: "core/node/src/admin/",

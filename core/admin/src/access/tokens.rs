@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::unexpected;
-use crate::{AdminClient, AdminError, ErrorCode};
+use crate::{AccessKey, AdminClient, AdminError, ErrorCode};
 
 /// The lifetime of a token whose creator names none: 90 days.
 pub const TOKEN_LIFETIME_SECONDS_DEFAULT: u64 = 90 * 86_400;
@@ -112,6 +112,8 @@ pub struct Token {
     pub expires_at: Option<String>,
     /// Whether that time has passed.
     pub expired: bool,
+    /// When it last authenticated a request, to within a minute; `null` if no use is recorded.
+    pub last_used_at: Option<String>,
     /// Whether a recovery has suspended it, until an admin confirms it.
     pub suspended: bool,
     /// Its entity tag, for `If-Match`.
@@ -123,6 +125,7 @@ impl Token {
         Self {
             etag: crate::etag::token(&view),
             suspended: !expired && view.extensions.is_suspended(),
+            last_used_at: view.extensions.last_used().map(|time| time.to_string()),
             name: view.name,
             role: view.role.into(),
             tenant: view.tenant,
@@ -329,5 +332,55 @@ impl AdminClient {
             AccessReply::Done => Ok(token),
             other => Err(unexpected(other)),
         }
+    }
+
+    /// The access keys that were created with `token`. They keep working when it is revoked.
+    ///
+    /// # Errors
+    /// No answer.
+    pub async fn keys_created_by(&self, token: &Token) -> Result<Vec<AccessKey>, AdminError> {
+        let (mut keys, creator) = (self.access_keys().await?, format!("token:{}", token.name));
+        // Times of one format sort as text. An older key is that of a former token of this name.
+        keys.retain(|key| key.created_by == creator && key.created_at >= token.created_at);
+        Ok(keys)
+    }
+
+    /// Deletes [`AdminClient::keys_created_by`], and returns them.
+    ///
+    /// # Errors
+    /// No answer.
+    pub async fn delete_keys_created_by(
+        &self,
+        token: &Token,
+    ) -> Result<Vec<AccessKey>, AdminError> {
+        let keys = self.keys_created_by(token).await?;
+        for key in &keys {
+            self.delete_access_key(key).await?;
+        }
+        Ok(keys)
+    }
+
+    /// Revokes a token and deletes the access keys that it created. A failure leaves the token, or
+    /// at most the keys that it created meanwhile.
+    ///
+    /// # Errors
+    /// As [`AdminClient::revoke_token`].
+    pub async fn revoke_token_and_keys(
+        &self,
+        name: &str,
+    ) -> Result<(Token, Vec<AccessKey>), AdminError> {
+        let mut keys = Vec::new();
+        // Otherwise the revocation names the cause, and the audit log has the attempt.
+        let tokens = match self.tokens().await {
+            Err(error) if error.code == ErrorCode::Forbidden => Vec::new(),
+            listed => listed?,
+        };
+        if let Some(token) = tokens.iter().find(|token| token.name == name) {
+            self.check_seen("token", name, &token.etag)?;
+            keys = self.delete_keys_created_by(token).await?;
+        }
+        let token = self.revoke_token(name).await?;
+        keys.extend(self.delete_keys_created_by(&token).await?);
+        Ok((token, keys))
     }
 }

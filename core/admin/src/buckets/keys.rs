@@ -132,6 +132,9 @@ pub struct AccessKey {
     pub created_by: String,
     /// When (RFC 3339).
     pub created_at: String,
+    /// When it or a session of it last authenticated a request, to within a minute; `null` if no use
+    /// is recorded.
+    pub last_used_at: Option<String>,
     /// The buckets and prefixes that it is limited to; empty if it has no such limit.
     pub buckets: Vec<String>,
     /// The JSON policy document that limits it.
@@ -165,6 +168,7 @@ impl From<AccessKeyView> for AccessKey {
         Self {
             etag: crate::etag::access_key(&view),
             suspended: view.extensions.is_suspended(),
+            last_used_at: view.extensions.last_used().map(|time| time.to_string()),
             buckets: limits.scopes,
             policy: limits.policy,
             expires: limits.expires.map(|time| time.to_string()),

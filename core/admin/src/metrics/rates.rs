@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{node_name, seconds};
+use crate::Qos;
 
 /// Long enough to smooth bursts, short enough to look live.
 const DEFAULT_WINDOW_SECONDS: u16 = 5;
@@ -53,6 +54,8 @@ pub struct Rates {
     pub proxies: Vec<ProxyRates>,
     /// The disks with the most requests, busiest first. Idle disks are left out.
     pub disks: Vec<DiskRates>,
+    /// The tenants with the most requests, busiest first, and at most as many as disks.
+    pub tenants: Vec<TenantRates>,
     /// How many disks had requests, listed or not.
     pub active_disks: u32,
     /// The total, second by second.
@@ -87,6 +90,18 @@ pub struct DiskRates {
     pub proxy: Option<String>,
     /// Requests that are running now.
     pub in_flight: u32,
+    /// Its rates.
+    pub rates: IoRates,
+}
+
+/// The I/O of one tenant's disks, shares and buckets.
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct TenantRates {
+    /// Its name.
+    pub name: String,
+    /// Its speed limits.
+    pub qos: Qos,
     /// Its rates.
     pub rates: IoRates,
 }
@@ -170,6 +185,11 @@ impl Rates {
             in_flight: disk.in_flight,
             rates: rates(&disk.counts),
         });
+        let tenants = report.sum.tenants().into_iter().map(|tenant| TenantRates {
+            rates: rates(&tenant.counts),
+            name: tenant.name,
+            qos: tenant.limits.into(),
+        });
         let end_ms = report.time.0 / 1000 * 1000;
         let start = WallTime(end_ms.saturating_sub(u64::from(span.history_seconds) * 1000));
         let series = |kind| OperationSeries::new(&report.sum.history, kind, span.history_seconds);
@@ -179,6 +199,7 @@ impl Rates {
             total: rates(&report.sum.total),
             proxies,
             disks: disks.collect(),
+            tenants: tenants.collect(),
             active_disks: report.sum.active_disks,
             history: RateHistory {
                 start: start.to_string(),

@@ -266,7 +266,7 @@ impl fmt::Debug for ChapLogin {
     }
 }
 
-/// Limits on the reads and writes of one disk together; `null` is no limit.
+/// Limits on the reads and writes of one disk or tenant together; `null` is no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Qos {
     /// Requests a second.

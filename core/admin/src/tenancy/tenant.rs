@@ -1,11 +1,11 @@
 //! Tenants: their JSON forms, and the requests that create, show and change them.
 
 use hedgerow_env::TenantId;
-use hedgerow_protocol::{Extensions, TenancyReply, TenancyRequest, TenantEdit, TenantReport};
+use hedgerow_protocol::{TenancyReply, TenancyRequest, TenantEdit, TenantReport, TermsEdit};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{nullable, unexpected};
+use super::{Qos, QosChange, nullable, unexpected};
 use crate::{AdminClient, AdminError};
 
 /// An owner of disks.
@@ -31,6 +31,12 @@ pub struct Tenant {
     pub disks: u64,
     /// The nodes that alone export its disks; empty for the shared ones.
     pub proxies: Vec<String>,
+    /// Its speed limits, over all its disks, shares and buckets and all nodes.
+    pub qos: Qos,
+    /// The classes that it is confined to, its default first; empty if it may choose any setting.
+    pub classes: Vec<String>,
+    /// No client reaches its data.
+    pub suspended: bool,
     /// A change is conditional on this.
     #[serde(skip)]
     revision: u64,
@@ -40,7 +46,11 @@ pub struct Tenant {
 
 impl From<TenantReport> for Tenant {
     fn from(report: TenantReport) -> Self {
+        let terms = report.record.terms();
         Self {
+            qos: terms.limits.into(),
+            classes: terms.classes,
+            suspended: terms.is_suspended,
             etag: crate::etag::tenant(&report.record),
             quota_counts_snapshots: report.record.counts_snapshots(),
             snapshot_bytes: report.snapshot_bytes(),
@@ -58,7 +68,7 @@ impl From<TenantReport> for Tenant {
 }
 
 /// A tenant to be created.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewTenant {
     /// Its name.
@@ -75,6 +85,16 @@ pub struct NewTenant {
     #[serde(default, deserialize_with = "super::non_empty")]
     #[schema(min_items = 1, max_items = 256)]
     pub proxies: Vec<String>,
+    /// Whether each snapshot counts against the quota, with the size that its disk had.
+    pub quota_counts_snapshots: Option<bool>,
+    /// Its speed limits, over all its disks, shares and buckets and all nodes; none by default.
+    #[serde(default)]
+    pub qos: QosChange,
+    /// The only classes that it may use, its default first. Leave it out, or give `["any"]`, to let it
+    /// choose any setting. An empty list is refused.
+    #[serde(default, deserialize_with = "super::non_empty")]
+    #[schema(min_items = 1, max_items = 32)]
+    pub classes: Vec<String>,
 }
 
 /// The settings of a tenant that are to change.
@@ -92,32 +112,50 @@ pub struct TenantChange {
     /// list is refused.
     #[schema(min_items = 1, max_items = 256)]
     pub proxies: Option<Vec<String>>,
-}
-
-/// Further settings of a tenant; `None` keeps a setting.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct TenantOptions {
     /// Whether each snapshot counts against the quota, with the size that its disk had.
     pub quota_counts_snapshots: Option<bool>,
+    /// Its speed limits, over all its disks, shares and buckets and all nodes.
+    #[serde(default)]
+    pub qos: QosChange,
+    /// The only classes that it may use, its default first; `["any"]` lets it choose any setting. An
+    /// empty list is refused. Its disks stay as they are.
+    #[schema(min_items = 1, max_items = 32)]
+    pub classes: Option<Vec<String>>,
+    /// While it is true, no client reaches the tenant's data. Operators, backups and mirrors do.
+    pub suspended: Option<bool>,
 }
 
-impl TenantOptions {
-    fn extensions(self) -> Extensions {
-        let mut edit = TenantEdit::default();
-        if let Some(counts) = self.quota_counts_snapshots {
-            edit.set_counts_snapshots(counts);
-        }
-        edit.extensions
+/// The cluster records `any` as an empty list. `what` names the list, and `lifted` the effect of `any`.
+fn unless_any(
+    names: Option<Vec<String>>,
+    (what, lifted): (&str, &str),
+) -> Result<Option<Vec<String>>, AdminError> {
+    match names {
+        Some(names) if names.is_empty() => Err(super::invalid(format!(
+            "the list of {what} is empty: name at least one, or `any` for {lifted}"
+        ))),
+        Some(names) if names == ["any"] => Ok(Some(Vec::new())),
+        names => Ok(names),
     }
 }
 
-/// The cluster records the shared proxies as an empty list.
-fn unless_any(proxies: Vec<String>) -> Vec<String> {
-    if proxies == ["any"] {
-        Vec::new()
-    } else {
-        proxies
+impl TenantChange {
+    fn into_edit(self) -> Result<TenantEdit, AdminError> {
+        let mut edit = TenantEdit {
+            description: self.description,
+            quota_bytes: self.quota_bytes.into(),
+            proxies: unless_any(self.proxies, ("proxies", "the shared proxies"))?,
+            ..TenantEdit::default()
+        };
+        if let Some(counts) = self.quota_counts_snapshots {
+            edit.set_counts_snapshots(counts);
+        }
+        edit.set_terms(&TermsEdit {
+            limits: self.qos.into(),
+            classes: unless_any(self.classes, ("classes", "every setting"))?,
+            is_suspended: self.suspended,
+        });
+        Ok(edit)
     }
 }
 
@@ -131,27 +169,22 @@ impl AdminClient {
         tenant: NewTenant,
         nonce: Option<u64>,
     ) -> Result<Tenant, AdminError> {
-        (self.create_tenant_with(tenant, TenantOptions::default(), nonce)).await
-    }
-
-    /// As [`AdminClient::create_tenant`], with `options`.
-    ///
-    /// # Errors
-    /// As [`AdminClient::create_tenant`].
-    pub async fn create_tenant_with(
-        &self,
-        tenant: NewTenant,
-        mut options: TenantOptions,
-        nonce: Option<u64>,
-    ) -> Result<Tenant, AdminError> {
-        // The default is not sent, so that older nodes take the request.
-        options.quota_counts_snapshots.take_if(|counts| !*counts);
-        let edit = TenantEdit {
+        // Defaults are not sent, so that they need no upgrade.
+        let limiting =
+            |names: Vec<String>| Some(names).filter(|it| !it.is_empty() && *it != ["any"]);
+        let change = TenantChange {
             description: Some(tenant.description),
-            quota_bytes: tenant.quota_bytes.map(Some).into(),
-            proxies: Some(unless_any(tenant.proxies)).filter(|names| !names.is_empty()),
-            extensions: options.extensions(),
+            quota_bytes: tenant.quota_bytes.map(Some),
+            proxies: limiting(tenant.proxies),
+            quota_counts_snapshots: tenant.quota_counts_snapshots.filter(|counts| *counts),
+            qos: QosChange {
+                max_iops: tenant.qos.max_iops.flatten().map(Some),
+                max_bytes_per_second: tenant.qos.max_bytes_per_second.flatten().map(Some),
+            },
+            classes: limiting(tenant.classes),
+            suspended: None,
         };
+        let edit = change.into_edit()?;
         let (nonce, name) = (self.nonce_or_drawn(nonce), tenant.name);
         let request = TenancyRequest::CreateTenant { nonce, name, edit };
         self.one_tenant(request).await
@@ -180,40 +213,17 @@ impl AdminClient {
     /// Changes a tenant that has not changed since `seen` was read.
     ///
     /// # Errors
-    /// `NotFound`, `Invalid`, `Unavailable` when it has changed, or no answer.
+    /// `NotFound`, `Invalid`, `NeedsUpgrade`, `Unavailable` when it has changed, or no answer.
     pub async fn change_tenant(
         &self,
         seen: &Tenant,
         change: TenantChange,
     ) -> Result<Tenant, AdminError> {
-        (self.change_tenant_with(seen, change, TenantOptions::default())).await
-    }
-
-    /// As [`AdminClient::change_tenant`], with `options`.
-    ///
-    /// # Errors
-    /// As [`AdminClient::change_tenant`], or `NeedsUpgrade`.
-    pub async fn change_tenant_with(
-        &self,
-        seen: &Tenant,
-        change: TenantChange,
-        options: TenantOptions,
-    ) -> Result<Tenant, AdminError> {
-        if change.proxies.as_ref().is_some_and(Vec::is_empty) {
-            return Err(super::invalid(
-                "the list of proxies is empty: name at least one, or `any` for the shared proxies",
-            ));
-        }
         let request = TenancyRequest::SetTenant {
             name: seen.name.clone(),
             tenant: TenantId(seen.id),
             revision: seen.revision,
-            edit: TenantEdit {
-                description: change.description,
-                quota_bytes: change.quota_bytes.into(),
-                proxies: change.proxies.map(unless_any),
-                extensions: options.extensions(),
-            },
+            edit: change.into_edit()?,
         };
         self.one_tenant(request).await
     }

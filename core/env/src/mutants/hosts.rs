@@ -1,5 +1,6 @@
 //! The mutants of how hosts log in and reach a gateway, of the trash, of rot, of recoveries,
-//! of the migration, of aged disks and of getting data back. They end the catalogue.
+//! of the migration, of aged disks, of getting data back and of tenants' terms.
+//! They end the catalogue.
 
 /// Declares the catalogue from the given mutants and these.
 macro_rules! catalogue_with_hosts {
@@ -133,6 +134,16 @@ macro_rules! catalogue_with_hosts {
         LostRangeServed = "lost-range-served",
         /// A rollback of a bucket takes a version that was written after its time.
         RollbackTakesLaterVersion = "rollback-takes-later-version",
+        /// The root adds a report of usage again when it is repeated.
+        UsageCountedTwice = "usage-counted-twice",
+        /// A node that stops without a last report of usage leaves no gap.
+        UsageGapUnnamed = "usage-gap-unnamed",
+        /// The list of disks does not change when a tenant is suspended or gets a speed limit.
+        TermsNotListed = "terms-not-listed",
+        /// Every node is allotted the whole speed limit of a tenant.
+        EveryNodeGetsWholeLimit = "every-node-gets-whole-limit",
+        /// A confined tenant's clone keeps the settings of its parent.
+        CloneEscapesClass = "clone-escapes-class",
     }};
 }
 

@@ -16,7 +16,7 @@ use hedgerow_pages::GroupReplica;
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AccountRecord, AdminReply, AdminRequest, BucketPage,
     BucketQuery, ClassRecord, DestinationRecord, HealthReport, Principal, RootCommand, RootOutcome,
-    SavingsReport, ShareQuery, ShareStatus,
+    SavingsReport, ShareQuery, ShareStatus, UsagePage, UsageQuery,
 };
 
 pub(crate) use self::boxed::{boxed, match_boxed};
@@ -46,6 +46,15 @@ pub(crate) trait ControlPlane: Send + Sync {
 
     /// `None` if the key or its tenant does not exist.
     fn access_key<'a>(&'a self, id: &'a str) -> Pending<'a, Option<AccessKeyRecord>>;
+
+    /// Notes that a request was authenticated with the access key of this id.
+    fn note_key_use(&self, id: &str);
+
+    /// The tenants that this node serves.
+    fn tenants(&self) -> &hedgerow_proxy::Tenants;
+
+    /// One page of what tenants have used.
+    fn usage(&self, query: UsageQuery) -> Pending<'_, UsagePage>;
 
     /// The keys whose tenants exist.
     fn access_keys(&self) -> Pending<'_, Vec<AccessKeyView>>;

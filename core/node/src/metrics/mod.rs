@@ -14,10 +14,11 @@ mod memory;
 mod mirrors;
 mod shares;
 mod status_cache;
+mod tenants;
 
 use std::sync::Arc;
 
-use futures_util::future::{join, join5};
+use futures_util::future::{join3, join5};
 use hedgerow_admin::{Exposition, Savings};
 use hedgerow_env::Env;
 use hedgerow_protocol::{NodeRecord, SecurityReport};
@@ -56,8 +57,15 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
     let savings = async { Savings::of(&sources.control.clone()?.savings().await) };
     let shares = async { shares::collect(env, sources.control.as_deref()?).await };
     let mirrors = async { mirrors::collect(env, sources.control.clone()?).await };
-    let (status, pools, buckets, savings, (shares, mirrors)) =
-        join5(status, pools, buckets, savings, join(shares, mirrors)).await;
+    let usage = async { tenants::collect(env, sources.control.as_deref()?).await };
+    let (status, pools, buckets, savings, (shares, mirrors, usage)) = join5(
+        status,
+        pools,
+        buckets,
+        savings,
+        join3(shares, mirrors, usage),
+    )
+    .await;
 
     let mut page = Exposition::default();
     let node = own.name.as_str();
@@ -103,5 +111,6 @@ pub(crate) async fn text(sources: Sources<'_>) -> String {
         buckets::series(&mut page, buckets);
     }
     shares::series(&mut page, &shares.unwrap_or_default());
+    tenants::series(&mut page, &usage.unwrap_or_default());
     page.to_string()
 }

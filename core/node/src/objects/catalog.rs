@@ -79,6 +79,11 @@ impl Catalog {
         }
     }
 
+    /// `None` until the node serves.
+    pub(super) fn present_control(&self) -> Option<Arc<dyn ControlPlane>> {
+        self.control.upgrade()?.control()
+    }
+
     /// Waits until the node serves.
     pub(super) async fn control(&self) -> Result<Arc<dyn ControlPlane>, ObjectError> {
         let give_up = self.env.now() + RETRY_TIMEOUT;
@@ -265,6 +270,7 @@ impl Catalog {
         Ok(Some(Account {
             tenant: owner.tenant,
             quota_bytes: owner.quota_bytes,
+            is_suspended: owner.terms().is_suspended,
             record: record.unwrap_or_default(),
             revision,
         }))

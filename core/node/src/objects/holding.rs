@@ -14,7 +14,7 @@ use hedgerow_protocol::{
     BucketQuery, DiskEntry, IoKind, IoStage, OBJECT_PIECE_BYTES, ObjectAction, ObjectError,
     ObjectReply,
 };
-use hedgerow_proxy::{MeteredRequest, Traffic};
+use hedgerow_proxy::{DiskTerms, MeteredRequest, Traffic};
 
 use super::catalog::ask_buckets;
 use super::events::{Destinations, EventQueue};
@@ -337,9 +337,7 @@ impl Holding {
 
     fn follow(&self, entry: &DiskEntry) {
         self.ledger.set_owner(entry.record.tenant);
-        if let Ok(rules) = entry.access_rules() {
-            self.traffic.set_limits(rules.qos);
-        }
+        self.traffic.follow(&DiskTerms::of(entry));
     }
 }
 

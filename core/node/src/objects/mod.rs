@@ -35,8 +35,8 @@ use hedgerow_env::{BoxFuture, Env, NodeId, Secret, TenantId, VirtualDiskId, Wall
 use hedgerow_namespace::{Account, ObjectService, ObjectStore};
 use hedgerow_net::{GroupClient, GroupError, Rpc, ServiceId};
 use hedgerow_protocol::{
-    AccessKeyRecord, AccessKeyView, BucketEntry, ClassRecord, DestinationView, IoKind, NewBucket,
-    ObjectAction, ObjectEndpoint, ObjectError, ObjectReply, Principal, RequestTrace,
+    AccessKeyRecord, AccessKeyView, Amounts, BucketEntry, ClassRecord, DestinationView, IoKind,
+    NewBucket, ObjectAction, ObjectEndpoint, ObjectError, ObjectReply, Principal, RequestTrace,
     SERVICE_OBJECTS,
 };
 use hedgerow_proxy::{Gate, GatewayMeter};
@@ -257,6 +257,21 @@ impl ObjectService for Service {
     fn access_key(&self, id: &str) -> Answer<Option<Arc<AccessKeyRecord>>> {
         let (catalog, id) = (Arc::clone(&self.catalog), id.to_owned());
         Box::pin(async move { catalog.access_key(&id).await })
+    }
+
+    fn note_key_use(&self, id: &str) {
+        if let Some(control) = self.catalog.present_control() {
+            control.note_key_use(id);
+        }
+    }
+
+    fn count_usage(&self, tenant: TenantId, amounts: Amounts) {
+        if tenant != TenantId(0)
+            && !amounts.is_zero()
+            && let Some(control) = self.catalog.present_control()
+        {
+            control.tenants().meter(tenant).add(amounts);
+        }
     }
 
     fn access_keys(&self) -> Answer<Vec<AccessKeyView>> {

@@ -15,7 +15,7 @@ use hedgerow_protocol::{
     HolderReply, RefusalKind, RestoreStep, RootAnswer, RootCommand, RootOutcome, RootQuery,
     RootRefusal, ShareCommand, ShareQuery, ShareReport, ShareUsage,
 };
-use hedgerow_proxy::{Proxy, Traffic, VirtualDisk};
+use hedgerow_proxy::{DiskTerms, Proxy, Traffic, VirtualDisk};
 
 use super::endpoint::Senders;
 use super::holder::{Miss, look_up};
@@ -111,9 +111,9 @@ impl Holding {
         // After the attach: if the restore has not finished now, no file system has ever run.
         let (entry, _) = look_up(proxy, disk.id(), &disk.record().name).await?;
         let shape = entry.options.share().ok_or(FileError::Stale)?;
-        let rules = entry.access_rules().map_err(unavailable)?;
+        entry.access_rules().map_err(unavailable)?;
         let host = Arc::new(Host::new(proxy.clone(), &entry, shape.epoch(), traffic));
-        host.follow(shape.size_bytes, rules.qos);
+        host.follow(shape.size_bytes, &DiskTerms::of(&entry));
         let reporter = Reporter {
             proxy: proxy.clone(),
             disk: disk.clone(),
@@ -155,7 +155,7 @@ impl Holding {
     }
 
     pub(super) fn follow(&self, known: &Known) {
-        self.host.follow(known.size_bytes, known.qos);
+        self.host.follow(known.size_bytes, &known.terms);
         self.host.follow_redundancy(known.redundancy);
     }
 

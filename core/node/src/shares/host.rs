@@ -11,10 +11,10 @@ use hedgerow_namespace::files::{
     Admitted, FileError, Reply, ShareHost, ShareReader, SnapshotEntry,
 };
 use hedgerow_protocol::{
-    DiskEntry, IoKind, QosLimits, RootAnswer, RootQuery, SNAPSHOT_PAGE_MAX, SnapshotAnswer,
-    SnapshotId, SnapshotQuery,
+    DiskEntry, IoKind, RootAnswer, RootQuery, SNAPSHOT_PAGE_MAX, SnapshotAnswer, SnapshotId,
+    SnapshotQuery,
 };
-use hedgerow_proxy::{MeteredRequest, Proxy, Traffic};
+use hedgerow_proxy::{DiskTerms, MeteredRequest, Proxy, Traffic};
 
 use super::reader::Reader;
 use super::room::{ClusterRoom, Redundancy};
@@ -50,6 +50,7 @@ struct Metered<'a>(MeteredRequest<'a>);
 
 impl Admitted for Metered<'_> {
     fn succeed(self: Box<Self>, bytes: u64) {
+        self.0.count_usage(bytes);
         self.0.succeed(bytes);
     }
 
@@ -73,9 +74,9 @@ impl Host {
         }
     }
 
-    pub(super) fn follow(&self, size_bytes: u64, qos: QosLimits) {
+    pub(super) fn follow(&self, size_bytes: u64, terms: &DiskTerms) {
         self.size_bytes.store(size_bytes, Ordering::SeqCst);
-        self.traffic.set_limits(qos);
+        self.traffic.follow(terms);
     }
 
     pub(super) fn follow_redundancy(&self, redundancy: Redundancy) {

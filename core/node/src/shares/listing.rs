@@ -12,8 +12,8 @@ use std::time::Duration;
 use hedgerow_env::{Env, Instant, NodeId, VirtualDiskId};
 use hedgerow_namespace::files::{FileError, FileHandle, Share};
 use hedgerow_net::{DiskListUpdate, GroupClient};
-use hedgerow_protocol::{DedicatedProxies, DiskEntry, DiskRecord, DiskState, QosLimits};
-use hedgerow_proxy::Proxy;
+use hedgerow_protocol::{DedicatedProxies, DiskEntry, DiskRecord, DiskState};
+use hedgerow_proxy::{DiskTerms, Proxy};
 
 use super::holder::Holder;
 use super::room::Redundancy;
@@ -36,7 +36,7 @@ pub(super) struct Known {
     record: DiskRecord,
     pub(super) root: FileHandle,
     pub(super) size_bytes: u64,
-    pub(super) qos: QosLimits,
+    pub(super) terms: DiskTerms,
     pub(super) redundancy: Redundancy,
     /// It is no standby, and its tenant's dedicated proxies let this node hold it.
     pub(super) is_served: bool,
@@ -232,24 +232,25 @@ impl Listing {
             && proxies.is_some_and(|proxies| proxies.serves(self.own, record.tenant));
         let is_named = (self.names.as_ref()).is_none_or(|names| names.contains(&record.name));
         let rules = entry.access_rules().ok();
-        let is_exported = is_served && is_named && !shape.is_restoring;
+        let is_withheld = shape.is_restoring || entry.owner_terms().is_suspended;
+        let is_exported = is_served && is_named && !is_withheld;
         let exported = rules.as_ref().filter(|_| is_exported);
         let exports = exported.map(|rules| exports::of(rules, record.tenant));
         let (exports, tls) = exports.unwrap_or_default();
-        let qos = rules.map(|rules| rules.qos).unwrap_or_default();
+        let terms = DiskTerms::of(entry);
         Some(Known {
             share: Arc::new(Share {
                 id: record.disk,
                 name: record.name.clone(),
                 exports,
                 tls,
-                is_limited: qos != QosLimits::default(),
+                is_limited: terms.is_limited(),
             }),
             record: record.clone(),
             root: FileHandle::root_in(record.disk, shape.epoch()),
             size_bytes: shape.size_bytes,
             redundancy: Redundancy::of(entry),
-            qos,
+            terms,
             is_served,
             is_exported,
         })

@@ -53,9 +53,7 @@ pub(super) async fn log_in(machine: &Machine, name: &str, role: RoleName) -> Adm
 fn new_tenant(name: &str) -> NewTenant {
     NewTenant {
         name: name.into(),
-        description: String::new(),
-        quota_bytes: None,
-        proxies: Vec::new(),
+        ..NewTenant::default()
     }
 }
 

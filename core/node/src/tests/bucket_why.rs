@@ -30,7 +30,11 @@ fn traced(
     trace: &RequestTrace,
 ) -> hedgerow_namespace::ObjectStore {
     let (trace, host) = (trace.clone(), None);
-    store.within(&hedgerow_protocol::RequestScope { trace, host })
+    store.within(&hedgerow_protocol::RequestScope {
+        trace,
+        host,
+        notes: <_>::default(),
+    })
 }
 
 /// Begins an upload as the gateway of `machine` does.

@@ -20,16 +20,16 @@ use super::cluster::{Cluster, Machine};
 
 const MIB: u64 = 1 << 20;
 
-fn form<T: DeserializeOwned>(json: Value) -> T {
+pub(super) fn form<T: DeserializeOwned>(json: Value) -> T {
     from_value(json).unwrap()
 }
 
-fn code<T: std::fmt::Debug>(result: Result<T, AdminError>) -> ErrorCode {
+pub(super) fn code<T: std::fmt::Debug>(result: Result<T, AdminError>) -> ErrorCode {
     result.unwrap_err().code
 }
 
 /// Creates a tenant, and returns its principal.
-async fn tenant(machine: &Machine, name: &str, quota_bytes: Option<u64>) -> Principal {
+pub(super) async fn tenant(machine: &Machine, name: &str, quota_bytes: Option<u64>) -> Principal {
     let tenant: NewTenant = form(json!({"name": name, "quota_bytes": quota_bytes}));
     let tenant = machine.admin().create_tenant(tenant, None).await.unwrap();
     Principal {
@@ -39,13 +39,21 @@ async fn tenant(machine: &Machine, name: &str, quota_bytes: Option<u64>) -> Prin
 }
 
 /// Creates a disk of 1 MiB.
-async fn create(client: &AdminClient, name: &str, more: Value) -> Result<DiskDetails, AdminError> {
+pub(super) async fn create(
+    client: &AdminClient,
+    name: &str,
+    more: Value,
+) -> Result<DiskDetails, AdminError> {
     let mut spec = json!({"name": name, "size_bytes": MIB});
     (spec.as_object_mut().unwrap()).extend(more.as_object().unwrap().clone());
     client.provision_disk(form::<DiskSpec>(spec), None).await
 }
 
-async fn change(client: &AdminClient, name: &str, json: Value) -> Result<DiskDetails, AdminError> {
+pub(super) async fn change(
+    client: &AdminClient,
+    name: &str,
+    json: Value,
+) -> Result<DiskDetails, AdminError> {
     let seen = client.show_disk(name).await?;
     client.change_disk(&seen, form::<DiskChange>(json)).await
 }

@@ -51,7 +51,7 @@
 //! | 53, 54 | | see `list_changes.rs` |
 //!
 //! Those from 60 on are in `snapshots/keys.rs`, from 80 on in `buckets/row.rs`, from 100 on in
-//! `key_rings.rs`, and from 180 on in `trash/rows.rs`.
+//! `key_rings.rs`, from 180 on in `trash/rows.rs`, and from 190 on in `usage/mod.rs`.
 
 use hedgerow_env::{GroupId, NodeId, StoreId, TenantId, VirtualDiskId};
 use hedgerow_protocol::ProxySession;

@@ -23,7 +23,7 @@ use crate::state::{Pair, StateError, Update, View};
 
 /// Below feature level 25, a shorter list has no summary.
 pub(super) const SUMMARY_FROM_DISKS: u64 = 64;
-/// Most disks of a cluster. Their owners' names add at most 1.5 MiB to the list.
+/// Most disks of a cluster. Their owners' names and terms add at most 2 MiB to the list.
 pub const DISKS_MAX: u64 = 16_384;
 /// Disks are created, and their descriptions and rules grow, only while their rows take less. It is
 /// half of an RPC message: the rest is for owners' names, and for later attachments and clients.
@@ -186,8 +186,13 @@ impl<'a> Tracked<'a> {
             }
             // A new or deleted tenant has no disks.
             keys::TENANT => {
-                let listed =
-                    |row| tables::read_value(row).map(|it: TenantRecord| (it.name, it.proxies));
+                let listed = |row| {
+                    let tenant: TenantRecord = tables::read_value(row)?;
+                    let terms = tenant.terms();
+                    let terms = (!active(Mutant::TermsNotListed))
+                        .then_some((terms.limits, terms.is_suspended));
+                    Ok::<_, StateError>((tenant.name, tenant.proxies, terms))
+                };
                 if let Some((before, after)) = edit {
                     self.changes_all |= listed(before)? != listed(after)?;
                 }

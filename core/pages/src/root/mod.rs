@@ -1,8 +1,8 @@
 //! The root group's state machine and the questions to it.
 //!
 //! `machine` takes one log entry apart; `cluster`, `lifecycle`, `settings`, `disks`, `options`,
-//! `clients`, `leases`, `snapshots`, `buckets`, `shares`, `split`, `tenancy` and `trash` hold one
-//! family of commands each; `query` answers.
+//! `clients`, `leases`, `snapshots`, `buckets`, `shares`, `split`, `tenancy`, `trash` and `usage`
+//! hold one family of commands each; `query` answers.
 //!
 //! Invariants: docs/protocol/pages.md. Every command is a pure function of (command, state).
 //! Does not: know of time, Raft or the network; hold the authority over placements.
@@ -44,6 +44,7 @@ pub(crate) mod suspension;
 mod tables;
 mod tenancy;
 mod trash;
+mod usage;
 pub(crate) mod verdicts;
 
 pub use buckets::has_buckets;

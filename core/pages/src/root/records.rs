@@ -87,6 +87,7 @@ pub(super) fn change(state: &mut dyn Update, change: &RecordChange) -> Result<Ro
         table.rows += u64::from(present.is_none());
     } else {
         state.delete(&key)?;
+        super::usage::forget_use(state, change.table, &change.key)?;
         table.deleted_at = table.revision;
         table.rows -= 1;
     }
@@ -108,6 +109,10 @@ pub(super) fn remove(state: &mut dyn Update, table: RecordTable, key: Vec<u8>) -
         value: None,
     };
     change(state, &deletion).map(drop)
+}
+
+pub(super) fn exists(view: &dyn View, table: RecordTable, key: &[u8]) -> Result<bool, StateError> {
+    Ok(view.get(&row_key(table, key))?.is_some())
 }
 
 /// Every record of `table`, by key.

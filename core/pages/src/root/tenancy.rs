@@ -15,7 +15,7 @@ use hedgerow_env::{FamilyId, TenantId, VirtualDiskId};
 use hedgerow_protocol::{
     AccessRules, DiskRecord, DiskTenancy, LEVEL_CLUSTERED, LEVEL_GUARDS, LEVEL_NVME, NewDisk,
     PolicyChange, RefusalKind, RootOutcome, RootRefusal, SetPolicy, TAG_SCSI_OPTIONS,
-    TenancyCommand, check_label, encode,
+    TenancyCommand, TenantRecord, check_label, encode,
 };
 
 pub(super) use self::query::{answer, fill};
@@ -31,6 +31,7 @@ pub(super) fn apply(
 ) -> Result<RootOutcome, Stop> {
     match command {
         TenancyCommand::PutTenant(record) => tenants::put(state, record),
+        TenancyCommand::Usage(command) => super::usage::apply(state, command),
         TenancyCommand::DeleteTenant(tenant) => tenants::delete(state, *tenant),
         TenancyCommand::CreateDisk { disk, tenancy } => create(state, index, disk, tenancy),
         TenancyCommand::ChangeDisk {
@@ -85,6 +86,10 @@ pub(super) fn check_owner(record: &DiskRecord, owner: Option<TenantId>) -> Resul
 
 pub(super) fn tenant_name(view: &dyn View, tenant: TenantId) -> Result<Option<String>, StateError> {
     Ok(tenants::read(view, tenant)?.map(|record| record.name))
+}
+
+pub(super) fn all_tenants(view: &dyn View) -> Result<Vec<TenantRecord>, StateError> {
+    tenants::listed(view, keys::TENANT_NAME)
 }
 
 pub(super) fn tenant_named(view: &dyn View, name: &str) -> Result<Option<TenantId>, StateError> {

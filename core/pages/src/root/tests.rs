@@ -29,6 +29,7 @@ mod records;
 mod snapshots;
 mod sole_holder;
 mod tenancy;
+mod usage;
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ClassEdit, ClassRecord, CopiesReport, DiskEdit, DiskRange, DiskReport, Edit, FormerAccess,
-    PolicyEdit, QosEdit, TenantEdit, TenantReport,
+    PolicyEdit, QosEdit, TenantEdit, TenantReport, UsagePage, UsageQuery,
 };
 
 /// A request of an operator or a tenant.
@@ -115,6 +115,8 @@ pub enum TenancyRequest {
         /// Its name.
         name: String,
     },
+    /// One page of what tenants have used. Since protocol version 28.
+    Usage(UsageQuery),
 }
 
 /// The answer to a [`TenancyRequest`].
@@ -143,6 +145,8 @@ pub enum TenancyReply {
     },
     /// To `LocateDisk`.
     Copies(CopiesReport),
+    /// To `Usage`.
+    Usage(Box<UsagePage>),
 }
 
 impl TenancyRequest {
@@ -156,6 +160,7 @@ impl TenancyRequest {
                 | Self::ListClasses
                 | Self::PageDisks { .. }
                 | Self::LocateDisk { .. }
+                | Self::Usage(_)
         )
     }
 
@@ -180,7 +185,15 @@ impl TenancyRequest {
             Self::ListTenants => ("tenant.list", "", none),
             Self::ShowTenant { name } => ("tenant.show", name, none),
             Self::CreateTenant { name, edit, .. } => ("tenant.create", name, none.tenant(edit)),
-            Self::SetTenant { name, edit, .. } => ("tenant.set", name, none.tenant(edit)),
+            Self::SetTenant { name, edit, .. } => {
+                let action = match edit.terms().and_then(|terms| terms.is_suspended) {
+                    Some(true) => "tenant.suspend",
+                    Some(false) => "tenant.resume",
+                    None => "tenant.set",
+                };
+                (action, name, none.tenant(edit))
+            }
+            Self::Usage(query) => ("tenant.usage", query.name.as_deref().unwrap_or(""), none),
             Self::DeleteTenant { name, .. } => ("tenant.delete", name, none),
             Self::ListClasses => ("class.list", "", none),
             Self::CreateClass { name, edit, .. } => ("class.create", name, none.class(edit)),
@@ -231,7 +244,10 @@ impl Parameters {
     }
 
     fn tenant(self, edit: &TenantEdit) -> Self {
+        let terms = edit.terms().unwrap_or_default();
         self.edited("quota_bytes", &edit.quota_bytes, u64::to_string)
+            .limits(&terms.limits)
+            .list("classes", terms.classes.as_deref())
             .given("quota_counts_snapshots", edit.counts_snapshots())
             .list("proxies", edit.proxies.as_deref())
             .given("description", edit.description.as_ref())
@@ -317,13 +333,20 @@ impl Parameters {
             PlacementRule::DataCentreAware => "data-centre-aware",
         });
         let residence = policy.residence.map(Residence::name);
-        let bandwidth = &qos.bytes_per_second;
         self.given("replication_factor", policy.replication_factor)
             .given("placement", placement)
             .given("residence", residence)
             .given("compression", policy.compression)
             .given("block_size", policy.block_size)
-            .edited("max_iops", &qos.iops, u64::to_string)
-            .edited("max_bytes_per_second", bandwidth, u64::to_string)
+            .limits(qos)
+    }
+
+    fn limits(self, qos: &QosEdit) -> Self {
+        let bandwidth = &qos.bytes_per_second;
+        self.edited("max_iops", &qos.iops, u64::to_string).edited(
+            "max_bytes_per_second",
+            bandwidth,
+            u64::to_string,
+        )
     }
 }

@@ -28,7 +28,7 @@ pub struct TenantRecord {
     pub quota_bytes: Option<u64>,
     /// The names of the nodes that alone export its disks, sorted; empty for the shared ones.
     pub proxies: Vec<String>,
-    /// Later fields: [`crate::TAG_COUNTS_SNAPSHOTS`].
+    /// Later fields: [`crate::TAG_COUNTS_SNAPSHOTS`], [`crate::TAG_TENANT_TERMS`].
     pub extensions: Extensions,
 }
 
@@ -54,7 +54,7 @@ pub struct TenantEdit {
     pub quota_bytes: Edit<u64>,
     /// Its dedicated proxies.
     pub proxies: Option<Vec<String>>,
-    /// Later fields: [`crate::TAG_COUNTS_SNAPSHOTS`].
+    /// Later fields: [`crate::TAG_COUNTS_SNAPSHOTS`], [`crate::TAG_TENANT_TERMS`].
     pub extensions: Extensions,
 }
 
@@ -73,6 +73,9 @@ impl TenantEdit {
         }
         if let Some(counts) = self.counts_snapshots() {
             record.set_counts_snapshots(counts);
+        }
+        if let Some(edit) = self.terms() {
+            record.set_terms(&edit.applied_to(record.terms()));
         }
         record
     }

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use hedgerow_env::{Instant, VirtualDiskId};
 use hedgerow_protocol::{
-    DiskCounts, Extensions, IoCounts, IoKind, IoOutcome, IoStage, NodeMetrics,
-    RATE_HISTORY_SECONDS, SLOW_REQUESTS_MAX, SlowRequest,
+    DiskCounts, Extensions, IoCounts, IoKind, IoOutcome, IoStage, NodeMetrics, QosLimits,
+    RATE_HISTORY_SECONDS, SLOW_REQUESTS_MAX, SlowRequest, TenantCounts,
 };
 
 use super::history::History;
@@ -36,6 +36,8 @@ struct MeterState {
     /// By number, so the oldest is first.
     running: BTreeMap<u64, Request>,
     begun: u64,
+    /// The name and the speed limits of its tenant.
+    owner: Option<(String, QosLimits)>,
 }
 
 #[derive(Clone)]
@@ -60,6 +62,10 @@ impl Timer {
     /// What times the request's waits.
     pub(crate) fn trace(&self) -> &Trace {
         &self.request.trace
+    }
+
+    pub(crate) fn kind(&self) -> IoKind {
+        self.request.kind
     }
 
     /// The data that the request transfers.
@@ -150,6 +156,21 @@ impl DiskMeter {
 
     pub(crate) fn name(&self) -> &str {
         &self.name
+    }
+
+    pub(crate) fn set_owner(&self, owner: Option<(String, QosLimits)>) {
+        locked(&self.state).owner = owner;
+    }
+
+    /// The disk's `counts` as its tenant's, if it has one.
+    pub(super) fn of_owner(&self, counts: &IoCounts) -> Option<TenantCounts> {
+        let (name, limits) = locked(&self.state).owner.clone()?;
+        let counts = counts.clone();
+        Some(TenantCounts {
+            name,
+            limits,
+            counts,
+        })
     }
 
     pub(super) fn totals(&self) -> DiskTotals {

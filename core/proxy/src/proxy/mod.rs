@@ -45,6 +45,7 @@ use crate::gate::Gate;
 use crate::log::LogBudget;
 use crate::metrics::IoMetrics;
 use crate::pacing::UnreportedHeat;
+use crate::qos::Tenants;
 use crate::session::{ProxyConfig, Session};
 use crate::stalls::{HostStalls, Stalls};
 use crate::transport::Transport;
@@ -64,6 +65,7 @@ struct ProxyParts {
     /// Set when the first deduplicating disk is attached.
     dedup_pool: OnceLock<Arc<DedupPool>>,
     metrics: Arc<IoMetrics>,
+    tenants: Tenants,
     heat: UnreportedHeat,
     gate: OnceLock<Gate>,
     holds: Holds,
@@ -101,6 +103,7 @@ impl Proxy {
             client_cache: OnceLock::new(),
             dedup_pool: OnceLock::new(),
             metrics: IoMetrics::new(env.clone(), node),
+            tenants: Tenants::new(env.clone(), Arc::clone(groups.directory())),
             keys: Arc::new(HeldKeys::new(env.clone(), groups.clone())),
             secret_keys: SecretKeys::new(env.clone(), groups.clone()),
             hosts: HostStalls::new(env.clone(), groups.clone(), Arc::clone(&stalls)),
@@ -142,6 +145,12 @@ impl Proxy {
 
     pub(crate) fn held_keys(&self) -> &HeldKeys {
         &self.0.keys
+    }
+
+    /// The tenants that it serves.
+    #[must_use]
+    pub fn tenants(&self) -> &Tenants {
+        &self.0.tenants
     }
 
     /// Its node's seams.

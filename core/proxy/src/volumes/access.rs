@@ -25,6 +25,8 @@ pub(super) enum Unserved {
     NoChap,
     #[error("its import or restore has not finished")]
     Unfinished,
+    #[error("its tenant is suspended")]
+    Suspended,
 }
 
 /// The rules under which this node serves a disk, and the disk's tenant.
@@ -37,6 +39,9 @@ pub(super) type Client = (Peer, HostSecurity);
 pub(super) fn of(entry: &DiskEntry, proxies: Option<&DedicatedProxies>, node: NodeId) -> Access {
     if entry.options.standby().is_some() {
         return Err(Unserved::Standby);
+    }
+    if entry.owner_terms().is_suspended {
+        return Err(Unserved::Suspended);
     }
     if !proxies
         .ok_or(Unserved::Unreadable)?

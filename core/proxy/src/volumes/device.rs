@@ -24,13 +24,13 @@ use super::cut_off::Progress;
 use super::proof::Proof;
 use super::reservations::ReservationGate;
 use super::tags::ScopedTag;
-use super::throttle::Queued;
 use super::volume::{ATTACH_PAUSE, ATTACH_TIMEOUT, SessionGuard, Volume};
 use crate::attachment::VirtualDisk;
 use crate::error::{ChangeError, IoError};
 use crate::io::{Comparison, WriteRequest};
 use crate::metrics::{Timer, Trace};
 use crate::proxy::Redo;
+use crate::qos::Queued;
 use crate::read::Holes;
 
 /// How long a client's write waits for space. Space that a trim has freed comes back within it, and
@@ -226,6 +226,14 @@ impl PendingWrite {
     }
 }
 
+/// Counts a request as done, and in its tenant's usage unless it is part of a copy.
+fn succeed(volume: &Volume, timer: Timer, is_copying: bool) {
+    if !is_copying {
+        volume.throttle.count(timer.kind(), timer.data_bytes());
+    }
+    timer.succeed();
+}
+
 /// A handle on a volume.
 #[derive(Clone)]
 pub(super) struct Device {
@@ -238,6 +246,8 @@ pub(super) struct Device {
     host: Option<Arc<dyn PeerProbe>>,
     session: Option<Arc<SessionGuard>>,
     progress: Arc<Progress>,
+    /// Its data stays within the cluster, so it is no traffic of a client.
+    is_copying: bool,
 }
 
 impl Device {
@@ -252,6 +262,7 @@ impl Device {
             host: None,
             session,
             progress: Arc::default(),
+            is_copying: false,
         }
     }
 
@@ -302,7 +313,7 @@ impl Device {
     {
         let (volume, queued) = (Arc::clone(&self.volume), Arc::clone(&self.queued));
         let (binding, gate) = (self.binding.clone(), self.read_gate.clone());
-        let command = self.progress.begin();
+        let (command, is_copying) = (self.progress.begin(), self.is_copying);
         Box::pin(async move {
             let (env, trace) = (volume.env(), timer.trace().clone());
             let throttled = pin!(volume.throttle.wait(env, timer.data_bytes(), &queued));
@@ -322,7 +333,7 @@ impl Device {
                     Ok(answer) => {
                         // It may have read what was written after its host was excluded.
                         gate.as_deref().map_or(Ok(()), ReservationGate::check)?;
-                        timer.succeed();
+                        succeed(&volume, timer, is_copying);
                         command.succeed();
                         return Ok(answer);
                     }
@@ -363,7 +374,7 @@ impl Device {
             gate: self.write_gate.clone(),
             host: self.host.clone(),
         };
-        let queued = Arc::clone(&self.queued);
+        let (queued, is_copying) = (Arc::clone(&self.queued), self.is_copying);
         Box::pin(async move {
             let trace = timer.trace().clone();
             let disk = write.prepare(request.data_bytes(), &queued, &trace).await?;
@@ -372,7 +383,7 @@ impl Device {
             let work = Box::pin(async move {
                 let result = write.run(&disk, request.traced(trace)).await;
                 match result {
-                    Ok(()) => timer.succeed(),
+                    Ok(()) => succeed(&write.volume, timer, is_copying),
                     Err(_) => drop(timer),
                 }
                 // The caller may reuse the tag as soon as it has the answer.
@@ -390,6 +401,13 @@ impl Device {
 }
 
 impl Device {
+    fn for_copy(&self) -> Self {
+        Self {
+            is_copying: true,
+            ..self.clone()
+        }
+    }
+
     /// False if the range is still to be copied, all of it.
     async fn copy_by_reference(
         &self,
@@ -526,13 +544,18 @@ impl BlockDevice for Device {
             if length_bytes > COPY_BYTES_MAX {
                 return Err(BlockError::OutOfRange);
             }
-            if let Some(own_kind) = source.as_any().and_then(<dyn Any>::downcast_ref::<Self>)
-                && (self.copy_by_reference(own_kind, offsets, length_bytes.into(), tag)).await?
+            let own_kind = source.as_any().and_then(<dyn Any>::downcast_ref::<Self>);
+            let (to, from) = (self.for_copy(), own_kind.map(Self::for_copy));
+            if let Some(from) = &from
+                && (to.copy_by_reference(from, offsets, length_bytes.into(), tag)).await?
             {
                 return Ok(());
             }
+            let source = from
+                .as_ref()
+                .map_or(source, |from| from as &dyn BlockDevice);
             let data = source.read(offsets.0, length_bytes).await?;
-            self.write(offsets.1, data, tag).await
+            to.write(offsets.1, data, tag).await
         })
     }
 

@@ -4,8 +4,8 @@
 //! released only when no gateway has a session on it. `volume` attaches and releases one disk,
 //! `device` is a client's handle on it, and `catalog` is one gateway's view of the registry.
 //! `clients` and `reports` keep the clients of a deleted disk away from a new disk of its name.
-//! `access` applies LUN masking and dedicated proxies, and `throttle` the QoS limits. A bucket is no
-//! volume; `traffic` gives its holder the same limits and metrics.
+//! `access` applies LUN masking, dedicated proxies and a tenant's suspension. A bucket is no volume;
+//! `traffic` gives its holder the same speed limits and metrics.
 //! `portals`, `access_state`, `reservations` and `threshold` hold what a disk's portals share.
 //! `exclusion` holds NBD and NVMe hosts to the reservations, and `refused_hosts` names the hosts
 //! that an upgrade would refuse.
@@ -40,8 +40,6 @@ mod reservations;
 mod tags;
 mod takeover;
 mod threshold;
-mod throttle;
-mod token_bucket;
 mod traffic;
 mod volume;
 
@@ -61,6 +59,7 @@ use volume::Volume;
 use crate::attachment::VirtualDisk;
 use crate::cipher::SecretKeys;
 use crate::proxy::Proxy;
+use crate::qos::DiskTerms;
 pub use access::NOBODY;
 pub use catalog::{Listed, VolumeCatalog};
 pub use exclusion::ExclusionReader;
@@ -402,6 +401,8 @@ impl Volumes {
                 let (proxy, reporter) = (self.0.proxy.clone(), Arc::clone(&self.0.reporter));
                 Volume::new(proxy, reporter, &entry, state.exclusion_reader)
             });
+            let tenants = self.0.proxy.tenants();
+            (volume.throttle).follow(&DiskTerms::of(&entry), tenants, &volume.meter);
             volume.set_access(access, chap_node);
             if let Some(portals) = portals {
                 volume.update_ports(&entry, portals);

@@ -7,16 +7,17 @@ use std::sync::Arc;
 
 use hedgerow_env::Env;
 use hedgerow_net::GroupClient;
-use hedgerow_protocol::{DiskRecord, IoKind, IoStage, QosLimits};
+use hedgerow_protocol::{DiskRecord, IoKind, IoStage};
 
-use super::throttle::{Queued, Throttle};
 use crate::metrics::{DiskMeter, Timer, corruption_stage};
 use crate::proxy::Proxy;
+use crate::qos::{DiskTerms, Queued, Tenants, Throttle};
 
 /// The requests of one disk. Its figures are shown for as long as this lives.
 pub struct Traffic {
     env: Env,
     groups: GroupClient,
+    tenants: Tenants,
     throttle: Throttle,
     queued: Queued,
     meter: Arc<DiskMeter>,
@@ -35,15 +36,16 @@ impl Traffic {
         Self {
             env: proxy.env().clone(),
             groups: proxy.groups().clone(),
+            tenants: proxy.tenants().clone(),
             throttle: Throttle::default(),
             queued: Queued::default(),
             meter: DiskMeter::new(Arc::clone(proxy.metrics()), disk.disk, disk.name.clone()),
         }
     }
 
-    /// Applies `limits`, also to the requests that are waiting.
-    pub fn set_limits(&self, limits: QosLimits) {
-        self.throttle.set_limits(limits, self.env.now());
+    /// Applies `terms`, also to the requests that are waiting.
+    pub fn follow(&self, terms: &DiskTerms) {
+        self.throttle.follow(terms, &self.tenants, &self.meter);
     }
 
     /// Whether there are limits to wait for.
@@ -94,6 +96,11 @@ impl MeteredRequest<'_> {
     pub fn blame_corruption(&self) {
         let stage = corruption_stage(&self.traffic.groups);
         self.timer.trace().charge_rest(stage);
+    }
+
+    /// Adds the `bytes` that it has transferred to the usage of the disk's owner.
+    pub fn count_usage(&self, bytes: u64) {
+        self.traffic.throttle.count(self.timer.kind(), bytes);
     }
 
     /// Counts it as done, with the `bytes` that it has transferred. Later requests wait for those

@@ -29,12 +29,12 @@ use super::reservations::Reservations;
 use super::tags::Tags;
 use super::takeover::Takeover;
 use super::threshold::Threshold;
-use super::throttle::Throttle;
 use crate::attachment::VirtualDisk;
 use crate::error::AttachError;
 use crate::gate::Gate;
 use crate::metrics::DiskMeter;
 use crate::proxy::{Ownership, Proxy};
+use crate::qos::Throttle;
 
 /// How long a command waits for an attachment held elsewhere: the lease of a dead proxy ends
 /// within it.
@@ -244,7 +244,6 @@ impl Volume {
     pub(super) fn set_access(&self, access: Access, chap_node: Option<NodeId>) {
         self.with(|state| state.chap_node = chap_node);
         if let Ok((rules, _)) = &access {
-            self.throttle.set_limits(rules.qos, self.env().now());
             (self.threshold).set_percent(rules.scsi().space_threshold_percent);
         }
         if self.with(|state| std::mem::replace(&mut state.access, access) != state.access) {

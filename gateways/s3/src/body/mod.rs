@@ -13,6 +13,7 @@ use bytes::Bytes;
 use hedgerow_http::Body;
 use hedgerow_namespace::{Staged, Staging};
 use hedgerow_protocol::BODY_BYTES_MAX;
+use hedgerow_protocol::RequestNotes;
 use http_body_util::BodyExt as _;
 use hyper::StatusCode;
 use md5::Md5;
@@ -60,6 +61,7 @@ pub(crate) struct Payload {
     /// A checksum whose value is in a header, or `None` if it follows in a trailer.
     claim: Option<(Algorithm, Option<String>)>,
     hashers: Vec<Hasher>,
+    notes: RequestNotes,
 }
 
 impl Payload {
@@ -137,6 +139,7 @@ impl Payload {
             md5: md5.transpose()?,
             claim,
             hashers,
+            notes: request.scope.notes.clone(),
         })
     }
 
@@ -171,6 +174,8 @@ impl Payload {
             }
             staging.write(&data).await?;
         }
+        self.notes
+            .note(|facts| facts.content_bytes = Some(self.size));
         let (md5, checksums) = (self.md5, self.verify()?);
         let staged = staging.finish().await?;
         check_md5(md5, staged.md5())?;

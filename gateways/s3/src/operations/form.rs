@@ -45,6 +45,7 @@ pub(super) async fn post(mut call: Call, body: Body) -> Result<Response> {
         refuse!(UserKeyMustBeSpecified, "the key is empty");
     }
     call.request.key.clone_from(key);
+    call.request.note_names();
     let bucket = &call.request.bucket;
     if fields
         .insert("bucket".into(), bucket.clone())
@@ -66,6 +67,7 @@ pub(super) async fn post(mut call: Call, body: Body) -> Result<Response> {
     .any(|name| fields.contains_key(*name))
     {
         call.signed = Some(authenticate(&call, &fields).await?);
+        (call.request.scope.notes).note(|facts| facts.is_authenticated = true);
         file.sizes = check_policy(&call, &fields)?;
     }
     adopt_fields(&mut call, &fields)?;
@@ -83,17 +85,19 @@ async fn authenticate(call: &Call, fields: &Fields) -> Result<Signed> {
         let missing = || error!(InvalidArgument, "a signed form needs the field {name:?}");
         fields.get(name).ok_or_else(missing)
     };
+    let store = &call.gateway.store.within(&call.request.scope);
     let token = fields.get(signature::TOKEN).map(String::as_str);
     if fields.contains_key("signature") || fields.contains_key("awsaccesskeyid") {
         let claim = (&**field("awsaccesskeyid")?, &**field("signature")?, token);
-        return signature::v2::authenticate_form(&call.gateway, claim, field("policy")?).await;
+        return signature::v2::authenticate_form((&call.gateway, store), claim, field("policy")?)
+            .await;
     }
     if field("x-amz-algorithm")? != ALGORITHM {
         refuse!(InvalidArgument, "x-amz-algorithm must be {ALGORITHM}");
     }
     let (policy, signature) = (field("policy")?, field("x-amz-signature")?.clone());
     let (caller, scope) =
-        signature::look_up("s3", &call.gateway.store, field("x-amz-credential")?, token).await?;
+        signature::look_up("s3", store, field("x-amz-credential")?, token).await?;
     SigningKey::new(caller.secret(), scope).verify(policy, &signature, "the policy")?;
     let scope = scope.into();
     Ok(Signed {

@@ -4,6 +4,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use hedgerow_namespace::ObjectStore;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use hyper::Uri;
 use sha1::Sha1;
@@ -55,7 +56,7 @@ pub(super) async fn authenticate(
         texts.extend(times.iter().map(text));
     }
     verify(
-        gateway,
+        &gateway.store.within(&request.scope),
         (id, signature, super::token_of(request)),
         &texts,
         "the request",
@@ -65,12 +66,12 @@ pub(super) async fn authenticate(
 
 /// Of a form, whose signature covers its policy.
 pub(crate) async fn authenticate_form(
-    gateway: &Gateway,
+    (gateway, store): (&Gateway, &ObjectStore),
     claim: (&str, &str, Option<&str>),
     policy: &str,
 ) -> Result<Signed> {
     check_enabled(gateway)?;
-    verify(gateway, claim, &[policy.into()], "the policy").await
+    verify(store, claim, &[policy.into()], "the policy").await
 }
 
 /// The string to sign has decoded parameters. One that swallowed the next would take it out of effect.
@@ -109,12 +110,12 @@ pub(crate) fn sign(secret: &str, text: &str) -> String {
 }
 
 async fn verify(
-    gateway: &Gateway,
+    store: &ObjectStore,
     (id, signature, token): (&str, &str, Option<&str>),
     texts: &[String],
     of: &str,
 ) -> Result<Signed> {
-    let caller = caller(&gateway.store, id, token).await?;
+    let caller = caller(store, id, token).await?;
     check_any(
         texts.iter().map(|text| sign(caller.secret(), text)),
         signature,

@@ -43,6 +43,7 @@ pub(crate) async fn authenticate_for(
         None => presigned_claim(request)?,
     };
     check_coverage(request, claim.headers)?;
+    let store = &store.within(&request.scope);
     let (caller, scope) = look_up(service, store, claim.credential, token_of(request)).await?;
     check_time(&claim, scope, now(store))?;
     let (signing, rest) = (

@@ -145,6 +145,7 @@ pub(super) async fn role_with_web_identity(gateway: &Gateway, form: &Form) -> Re
         );
     };
     let issued = issued.map_err(refused_policy)?;
+    gateway.store.service().note_key_use(&holder.key().id);
     let mut xml = Xml::with_namespace("AssumeRoleWithWebIdentityResponse", NAMESPACE);
     xml.element("AssumeRoleWithWebIdentityResult", |xml| {
         write_session(&issued, holder.key(), &name, xml);

@@ -127,7 +127,9 @@ async fn answer(
             refuse!(AccessDenied, "the request needs a signature");
         }
         let signed = signature::authenticate_for("sts", &gateway.store, &request, uri);
-        Ok(signed.await?.caller)
+        let caller = signed.await?.caller;
+        (request.scope.notes).note(|facts| facts.is_authenticated = true);
+        Ok(caller)
     };
     match form.required("Action")? {
         "GetCallerIdentity" => {

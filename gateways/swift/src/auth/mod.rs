@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use hedgerow_http::Client;
 use hedgerow_namespace::grants::{TenantIds, tenant_of_item};
-use hedgerow_protocol::{ACCESS_KEY_ID_BYTES, Principal, Role};
+use hedgerow_protocol::{ACCESS_KEY_ID_BYTES, Principal, RequestFacts, Role};
 use hmac::{KeyInit, Mac};
 
 pub(crate) use self::keystone::Keystone;
@@ -26,6 +26,19 @@ pub(crate) enum Caller {
     Anonymous,
     User(User),
     TempUrl(temp_url::Grant),
+}
+
+impl Caller {
+    /// Tells the access log who it is. The store has noted an access key.
+    pub(crate) fn describe(&self, facts: &mut RequestFacts) {
+        facts.is_authenticated = !matches!(self, Self::Anonymous);
+        if let Self::User(user) = self
+            && let Identity::Keystone { user: id, .. } = &user.identity
+        {
+            facts.user = Some(id.clone());
+            facts.tenant = user.tenant.as_ref().and_then(Tenant::logged_name);
+        }
+    }
 }
 
 /// What a user may do in all of an account.
@@ -154,7 +167,7 @@ pub(crate) async fn authenticate(
         Some(keystone) if !token.starts_with(token::PREFIX) => {
             keystone.user(&gateway.names, request, token).await?
         }
-        _ => token::user(gateway, token).await?,
+        _ => token::user(gateway, request, token).await?,
     };
     let user = user.ok_or_else(|| Error::unauthorized("the token is not valid, or has expired"))?;
     Ok(Caller::User(user))

@@ -36,10 +36,11 @@ pub(crate) async fn login(gateway: &Gateway, request: &Request) -> Result<Respon
         ));
     };
     let (account, id) = (user.rsplit_once(':')).map_or((None, user), |(name, id)| (Some(name), id));
-    let caller = find_caller(gateway, id).await?;
+    let caller = find_caller(gateway, request, id).await?;
     let caller = caller.filter(|it| it.secret().as_bytes().ct_eq(secret.as_bytes()).into());
     let refusal = || Error::unauthorized("the access key or its secret is wrong, or has expired");
     let caller = caller.ok_or_else(refusal)?;
+    (request.scope.notes).note(|facts| facts.is_authenticated = true);
     let own = tenant_of(caller.key()).map(|tenant| tenant.name);
     let named = account.map(|name| name.strip_prefix(ACCOUNT_PREFIX).unwrap_or(name));
     let Some(tenant) = named.or(own.as_deref()).filter(|name| is_tenant_name(name)) else {
@@ -63,7 +64,11 @@ pub(crate) async fn login(gateway: &Gateway, request: &Request) -> Result<Respon
 }
 
 /// The holder of a token; `None` unless it is valid.
-pub(super) async fn user(gateway: &Gateway, token: &str) -> Result<Option<User>> {
+pub(super) async fn user(
+    gateway: &Gateway,
+    request: &Request,
+    token: &str,
+) -> Result<Option<User>> {
     let mut fields = token
         .strip_prefix(PREFIX)
         .unwrap_or_default()
@@ -79,7 +84,7 @@ pub(super) async fn user(gateway: &Gateway, token: &str) -> Result<Option<User>>
             .as_bytes()
             .ct_eq(token.as_bytes())
     };
-    let caller = find_caller(gateway, id).await?;
+    let caller = find_caller(gateway, request, id).await?;
     let Some(caller) = caller.filter(|caller| is_signed(caller).into()) else {
         return Ok(None);
     };
@@ -108,13 +113,15 @@ pub(crate) fn sign((id, secret): (&str, &str), expires: u64) -> String {
 }
 
 /// The holder of a key's id or of a session token, if that is valid now.
-async fn find_caller(gateway: &Gateway, id: &str) -> Result<Option<Caller>> {
+async fn find_caller(gateway: &Gateway, request: &Request, id: &str) -> Result<Option<Caller>> {
+    let store = gateway.store.within(&request.scope);
     let found = match is_session_token(id) {
-        true => gateway.store.session_holder(id).await?,
-        false => gateway.store.key_holder(id).await?,
+        true => store.session_holder(id).await?,
+        false => store.key_holder(id).await?,
     };
     match found {
         Err(error @ CredentialError::Suspended(_)) => Err(Error::unauthorized(error.to_string())),
+        Err(error @ CredentialError::TenantSuspended) => Err(Error::forbidden(error.to_string())),
         found => Ok(found.ok()),
     }
 }

@@ -1,12 +1,13 @@
 //! The management workload: tenants, tokens and access rules under the faults of a run.
 //!
-//! `tenants`, `trash`, `tokens`, `records`, `rules` and `closing` each have their actors and oracles. All make their requests
-//! through `caller`, whose record of answers `audit` compares with the audit log.
+//! `tenants`, `trash`, `tokens`, `records`, `rules`, `billing` and `closing` each have their actors and oracles. All make
+//! their requests through `caller`, whose record of answers `audit` compares with the audit log.
 //!
 //! Invariants: what the actors do is a function of the seed, so a tape needs one flag for it; a
 //! plan without that flag keeps its trace; the tenants' disks are gone before the run is judged.
 
 mod audit;
+mod billing;
 mod caller;
 mod closing;
 mod records;
@@ -18,7 +19,7 @@ mod trash;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::future::{join_all, join5};
+use futures_util::future::{join, join_all, join5};
 use hedgerow_env::Random;
 
 use self::caller::Caller;
@@ -69,12 +70,12 @@ impl Management {
     async fn run(&self) {
         let caller = &self.caller;
         let tenants = join_all([0, 1].map(|number| Tenant::create(caller, number))).await;
-        let (revoked, (), (), (), ()) = join5(
+        let (revoked, (), (), (), (billing, ())) = join5(
             tokens::work(caller),
             records::work(caller),
             tenants::work(caller, &tenants),
             rules::work(caller, &tenants),
-            closing::work(caller),
+            join(billing::work(caller), closing::work(caller)),
         )
         .await;
         while !self.is_healed.load(Ordering::Relaxed) {
@@ -83,6 +84,9 @@ impl Management {
         tokens::check(caller, &revoked).await;
         rules::check(caller, &tenants).await;
         join_all(tenants.iter().map(|tenant| tenant.check_and_delete(caller))).await;
+        if let Some(billing) = billing {
+            billing.check(caller).await;
+        }
         closing::finish(caller).await;
         audit::check(caller).await;
     }

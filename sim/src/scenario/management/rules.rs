@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use futures_util::future::join;
-use hedgerow_env::Random;
+use hedgerow_env::{Env, Random};
 use hedgerow_iscsi::initiator::{InitiatorConfig, InitiatorSession};
 use hedgerow_iscsi::target_name;
 use hedgerow_protocol::{AdminReply, AdminRequest, DiskEdit, Edit, Role, TenancyRequest};
@@ -94,20 +94,31 @@ pub(super) async fn change(caller: &Caller, name: &str, edit: DiskEdit) -> bool 
     matches!(caller.call(Role::Admin, request).await, Some(Ok(_)))
 }
 
-/// Tries the portal of some node.
-pub(super) async fn logs_in(
+/// Tries the portal of some node. Returns the session with the environment of its machine.
+pub(super) async fn log_in(
     caller: &Caller,
     initiator: &str,
     disk: &str,
     random: &mut Random,
-) -> bool {
+) -> Option<(Env, InitiatorSession)> {
     let (cluster, indexes) = (&caller.cluster, caller.cluster.indexes());
     let portal = cluster.portal(indexes[random.index(indexes.len())]);
     let env = cluster.world().env(cluster.machine());
     let env = env.expect("the machine of the initiators never fails");
     let config = InitiatorConfig::new(initiator, &target_name(disk).expect("a plain name"));
     let login = InitiatorSession::connect(&env, &portal, config);
-    let Ok(Ok(session)) = env.timeout(LOGIN_TIMEOUT, login).await else {
+    let session = env.timeout(LOGIN_TIMEOUT, login).await.ok()?.ok()?;
+    Some((env, session))
+}
+
+/// As [`log_in`], and logs out.
+pub(super) async fn logs_in(
+    caller: &Caller,
+    initiator: &str,
+    disk: &str,
+    random: &mut Random,
+) -> bool {
+    let Some((env, session)) = log_in(caller, initiator, disk, random).await else {
         return false;
     };
     let _told = env.timeout(LOGIN_TIMEOUT, session.log_out()).await;

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures_util::future::join_all;
 use hedgerow_env::{Random, TenantId};
 use hedgerow_protocol::{
-    AdminReply, AdminRequest, DiskEdit, DiskRange, DiskRecord, Edit, Role, TenancyReply,
-    TenancyRequest, TenantEdit, TenantReport,
+    AdminReply, AdminRequest, DiskEdit, DiskRange, DiskRecord, Edit, RefusalKind, Role,
+    TenancyReply, TenancyRequest, TenantEdit, TenantReport,
 };
 
 use super::caller::{Answer, Caller};
@@ -65,7 +65,12 @@ pub(super) async fn work(caller: &Caller, tenants: &[Tenant]) {
 }
 
 /// One copy, which every cluster can place; the disk is never written.
-fn creation(caller: &Caller, tenant: &str, suffix: &str, size_bytes: u64) -> TenancyRequest {
+pub(super) fn creation(
+    caller: &Caller,
+    tenant: &str,
+    suffix: &str,
+    size_bytes: u64,
+) -> TenancyRequest {
     let mut edit = Box::<DiskEdit>::default();
     edit.policy.replication_factor = Some(1);
     let mut hosts = vec![host_of(tenant)];
@@ -192,7 +197,7 @@ impl Tenant {
         self.judge(caller, answer.await)
     }
 
-    async fn report(&self, caller: &Caller) -> Option<TenantReport> {
+    pub(super) async fn report(&self, caller: &Caller) -> Option<TenantReport> {
         let name = self.name.clone();
         match caller
             .tenancy(Role::Admin, TenancyRequest::ShowTenant { name })
@@ -304,7 +309,7 @@ impl Tenant {
 
     /// Checks the kept disk and the usage, deletes and purges all disks, and checks the usage again.
     pub(super) async fn check_and_delete(&self, caller: &Caller) {
-        let mut disks = self.disks_with_usage_checked(caller).await;
+        let disks = self.disks_with_usage_checked(caller).await;
         if !disks.contains(&self.kept) {
             let text = format!(
                 "a tenant's disk was changed or deleted, though its owner did neither\n  it was: \
@@ -314,6 +319,23 @@ impl Tenant {
             // Not `tenants`, which is never excused: a root that lost its majority may forget a disk.
             caller.fail("operators", text);
         }
+        self.delete_disks(caller).await;
+    }
+
+    /// Deletes its disks, and then the tenant.
+    pub(super) async fn delete(&self, caller: &Caller) {
+        self.delete_disks(caller).await;
+        let (name, tenant) = (self.name.clone(), self.id);
+        let request = TenancyRequest::DeleteTenant { name, tenant };
+        while let Err((kind, _)) = caller.tenancy(Role::Admin, request.clone()).await
+            && kind != RefusalKind::NOT_FOUND
+        {
+            caller.pause().await;
+        }
+    }
+
+    pub(super) async fn delete_disks(&self, caller: &Caller) {
+        let mut disks = self.disks(caller).await;
         while !self.empty_trash(caller).await || !disks.is_empty() {
             for record in disks {
                 self.attempt(caller, trash::deletion(&record)).await;

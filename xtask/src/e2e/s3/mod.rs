@@ -1,5 +1,6 @@
 //! S3 with real clients on three nodes: boto3 and s3cmd (in `tests/s3`), aws-cli and rclone.
 
+pub(super) mod billing;
 mod dev;
 pub(super) mod failover;
 mod site;
@@ -25,17 +26,17 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         || dev::check(folder, &python),
     )?;
     let mut site = step("start three nodes", || Site::start(folder))?;
-    let toured = step("boto3", || boto3(&site, &python))?;
+    let toured = step("boto3", || boto3(&site, &python, "tests/s3"))?;
     let files = sync(&site, &python)?;
     step("stop", || site.cluster.stop())?;
     Ok(format!("boto3: {toured}; {files} files synced both ways"))
 }
 
-/// Returns pytest's summary.
-fn boto3(site: &Site, python: &Path) -> anyhow::Result<String> {
+/// Runs the `tests` at a path of the repository, and returns pytest's summary.
+fn boto3(site: &Site, python: &Path, tests: &str) -> anyhow::Result<String> {
     let mut pytest = site.cluster.s3_client(python)?;
     pytest.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
-    pytest.arg(repository::root().join("tests/s3"));
+    pytest.arg(repository::root().join(tests));
     let output = expected(pytest.envs(site.description()?))?;
     let summary = output.lines().rfind(|line| line.contains(" passed"));
     Ok(summary.with_context(|| output.clone())?.to_owned())

@@ -1,10 +1,10 @@
-//! [`Site`]: three nodes that each serve S3, and how clients reach them.
+//! [`Site`]: three nodes that each serve S3 and NBD, and how clients reach them.
 
 use std::path::Path;
 
 use serde_json::json;
 
-use crate::cluster::Gateway::{Api, S3, Swift};
+use crate::cluster::Gateway::{Api, Nbd, S3, Swift};
 use crate::cluster::{Cluster, make_certificate, program};
 
 /// For virtual-host style. The tests resolve it to loopback themselves.
@@ -25,7 +25,7 @@ impl Site {
         let https = json!({ "s3": { "certificate": "s3.crt", "key": "s3.key" } });
         let cluster = Cluster::plan(folder)
             .key_file()
-            .serve(.., &[S3, Api])
+            .serve(.., &[S3, Nbd, Api])
             .serve(0, &[Swift])
             .configure(.., |it| it.set(json!({ "s3": { "domains": [DOMAIN] } })))
             .configure(1, |it| it.set(https.clone()))
@@ -39,10 +39,12 @@ impl Site {
     }
 
     /// What `tests/s3/harness.py` reads.
-    pub(super) fn description(&self) -> anyhow::Result<[(&str, String); 6]> {
+    pub(super) fn description(&self) -> anyhow::Result<[(&str, String); 7]> {
         let nodes = &self.cluster.nodes;
         let pids = nodes.iter().map(|node| Ok(node.pid()?.to_string()));
+        let nbd = Vec::from_iter(nodes.iter().map(|node| node.nbd_url("")));
         Ok([
+            ("NBD_URLS", nbd.join(" ")),
             ("HEDGEROW", program().display().to_string()),
             ("HEDGEROW_CONNECT", nodes[0].address.clone()),
             (

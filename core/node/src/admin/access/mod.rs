@@ -7,6 +7,7 @@ mod audit;
 mod describe;
 mod idempotency;
 mod issued;
+mod last_uses;
 mod owners;
 mod roles;
 mod tokens;
@@ -33,6 +34,7 @@ pub(super) struct Access {
     lookup: Arc<Lookup>,
     pki: Arc<Pki>,
     token_names: tokens::TokenNames,
+    last_uses: last_uses::LastUses,
 }
 
 impl Access {
@@ -48,6 +50,7 @@ impl Access {
             lookup: Arc::clone(lookup),
             pki: Arc::clone(pki),
             token_names: tokens::TokenNames::default(),
+            last_uses: last_uses::LastUses::default(),
         })
     }
 }

@@ -236,7 +236,8 @@ fn allowed_tenancy(request: &TenancyRequest) -> Allowed {
         | R::ShowTenant { .. }
         | R::ListClasses
         | R::PageDisks { .. }
-        | R::LocateDisk { .. } => Allowed::Everyone,
+        | R::LocateDisk { .. }
+        | R::Usage(_) => Allowed::Everyone,
         R::CreateDisk { .. } | R::ChangeDisk { .. } | R::DeleteUnattachedDisk { .. } => {
             Allowed::OperatorsAndTenants
         }

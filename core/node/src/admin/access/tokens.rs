@@ -143,6 +143,22 @@ impl Access {
         Ok(live.into_iter().map(mark).collect())
     }
 
+    pub(in crate::admin) async fn list_tokens_with_uses(
+        &self,
+    ) -> Result<Vec<TokenView>, AdminError> {
+        let (mut tokens, uses) = (
+            self.list_tokens().await?,
+            self.lookup.last_uses(TABLE).await?,
+        );
+        for token in &mut tokens {
+            // An earlier use was that of a former token of this name.
+            if let Some(used) = uses.get(&token.name).filter(|used| **used >= token.created) {
+                token.extensions.set_last_used(*used);
+            }
+        }
+        Ok(tokens)
+    }
+
     async fn granted(&self, grant: TokenGrant) -> Result<(Role, Option<String>), AdminError> {
         Ok(match grant {
             TokenGrant::Admin => (Role::Admin, None),

@@ -82,14 +82,17 @@ fn check_room(live: &[AccessKeyView], new: &AccessKeyView) -> Result<(), AdminEr
 
 impl Buckets {
     /// The key with this id and its clear secret, unless it or its tenant was deleted. It is marked
-    /// if it is suspended. Linearizable.
+    /// if it or its tenant is suspended. Linearizable.
     pub(in crate::admin) async fn access_key(
         &self,
         id: &str,
     ) -> Result<Option<AccessKeyRecord>, AdminError> {
-        let Some(mut record) = self.stored_key(id).await? else {
+        let Some((mut record, is_tenant_suspended)) = self.stored_key(id).await? else {
             return Ok(None);
         };
+        if is_tenant_suspended {
+            record.view.set_tenant_suspended();
+        }
         let is_suspended =
             (self.cluster).is_suspended(IssuedKind::AccessKey, id, record.view.created);
         record.view.extensions.set_suspended(is_suspended.await?);
@@ -100,7 +103,8 @@ impl Buckets {
         Ok(Some(record))
     }
 
-    async fn stored_key(&self, id: &str) -> Result<Option<AccessKeyRecord>, AdminError> {
+    /// Also returns whether its tenant is suspended.
+    async fn stored_key(&self, id: &str) -> Result<Option<(AccessKeyRecord, bool)>, AdminError> {
         if !is_access_key_id(id) {
             return Ok(None);
         }
@@ -112,9 +116,11 @@ impl Buckets {
             return Ok(None);
         };
         check_fields(&record.view.extensions)?;
-        let tenant = record.view.tenant;
-        let is_live = tenant == TenantId(0) || self.lookup.tenant_by_id(tenant).await?.is_some();
-        Ok(is_live.then_some(record))
+        if record.view.tenant == TenantId(0) {
+            return Ok(Some((record, false)));
+        }
+        let owner = self.lookup.tenant_by_id(record.view.tenant).await?;
+        Ok(owner.map(|owner| (record, owner.record.terms().is_suspended)))
     }
 
     /// The fields that keep a new key of `tenant` from inheriting grants by name.
@@ -138,6 +144,12 @@ impl Buckets {
             .await?;
         let mut keys = self.lookup.list_access_keys().await?;
         keys.retain(|key| owner.is_none_or(|owner| owner == key.tenant));
+        let uses = self.lookup.last_uses(ACCESS_KEYS).await?;
+        for key in &mut keys {
+            if let Some(used) = uses.get(&key.id) {
+                key.extensions.set_last_used(*used);
+            }
+        }
         keys.sort_by(|a, b| (&a.tenant_name, &a.name).cmp(&(&b.tenant_name, &b.name)));
         Ok(BucketReply::Keys { keys, revision })
     }
@@ -246,6 +258,9 @@ impl Buckets {
                 .map(|own| own.record.name),
             None => new.tenant.clone(),
         };
+        if let Some(class) = &new.class {
+            self.lookup.confinement(owner).await?.check_class(class)?;
+        }
         Ok(AccessKeyView {
             id: new.id(),
             name: new.name.clone(),
@@ -314,7 +329,7 @@ impl Buckets {
         id: &str,
         name: &str,
     ) -> Result<BucketReply, AdminError> {
-        let Some(AccessKeyRecord { view, .. }) = self.stored_key(id).await? else {
+        let Some((AccessKeyRecord { view, .. }, _)) = self.stored_key(id).await? else {
             return Ok(BucketReply::Done);
         };
         // The audit log records the name, so it must be that of the key which is deleted.

@@ -5,12 +5,12 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    AccessRules, BucketShape, ClassRecord, DiskEntry, DiskTenancy, NewClone, NewDisk, ShareShape,
-    TAG_AWAITS_ACCESS, TAG_READ_ONLY, check_data_centre_names,
+    AccessRules, BucketShape, ClassRecord, DiskEdit, DiskEntry, DiskTenancy, Edit, NewClone,
+    NewDisk, ShareShape, TAG_AWAITS_ACCESS, TAG_READ_ONLY, check_data_centre_names,
 };
 
 use super::buckets::{check_chosen_name, check_no_access_rules};
-use super::{Disks, erasure, handover, new_disk, services, settings, shares};
+use super::{Disks, confinement, erasure, handover, new_disk, services, settings, shares};
 use crate::admin::lookup::not_for_buckets;
 use crate::control::AdminError;
 
@@ -27,18 +27,39 @@ fn close(new: &mut NewDisk, rules: &mut AccessRules) {
 }
 
 impl Disks {
+    /// The class of the clone, and `edit` with it. A confined tenant's clone takes the settings of
+    /// one of its classes, and keeps those speed limits of its parent that are lower.
+    async fn class_of_clone(
+        &self,
+        owner: Option<TenantId>,
+        given: &DiskEdit,
+        parent: &DiskEntry,
+    ) -> Result<(DiskEdit, Option<ClassRecord>), AdminError> {
+        let confined = self.lookup.confinement(owner).await?;
+        let mut edit = confinement::with_class(&confined, given, Some(parent));
+        let class = self.lookup.class_of(&edit).await?;
+        confinement::check(&confined, &edit, class.as_ref(), Some(parent))?;
+        if let Some(class) = class.as_ref().filter(|_| edit.class != given.class) {
+            let lower = class.qos.and(parent.access_rules().unwrap_or_default().qos);
+            let asked = edit.qos.applied_to(lower);
+            edit.qos.iops = asked.iops.map_or(Edit::Clear, Edit::Set);
+            edit.qos.bytes_per_second = asked.bytes_per_second.map_or(Edit::Clear, Edit::Set);
+        }
+        Ok((edit, class))
+    }
+
     /// The owner, the class and the rules of the clone.
     async fn tenancy_of_clone(
         &self,
         owner: Option<TenantId>,
-        request: &NewClone,
+        (name, edit): (&str, &DiskEdit),
         parent: &DiskEntry,
         class: Option<&ClassRecord>,
     ) -> Result<DiskTenancy, AdminError> {
-        let (edit, present) = (&request.edit, parent.record.tenant);
+        let present = parent.record.tenant;
         let tenant = self.lookup.tenant_of(edit, present, owner).await?;
         let mut rules = handover::rules_to_edit(parent, edit, tenant)?;
-        let loses_login = self.escapes_node_chap(parent, &request.name).await?;
+        let loses_login = self.escapes_node_chap(parent, name).await?;
         let gives_rules =
             edit.applied_to(AccessRules::default()).names_hosts() || edit.opens_on_purpose();
         if loses_login && !gives_rules {
@@ -76,8 +97,8 @@ impl Disks {
                 return Err(not_for_buckets(&record.name, "be cloned to another size"));
             }
         }
-        let class = self.lookup.class_of(edit).await?;
-        let planning = self.tenancy_of_clone(owner, request, parent, class.as_ref());
+        let (edit, class) = &self.class_of_clone(owner, edit, parent).await?;
+        let planning = self.tenancy_of_clone(owner, (&request.name, edit), parent, class.as_ref());
         let mut tenancy = planning.await?;
         let policy = settings::clone_policy(edit, class.as_ref(), &record.policy)?;
         let data_centres = match &edit.data_centres {

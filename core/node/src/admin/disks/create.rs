@@ -60,6 +60,24 @@ impl Disks {
             let warning = settings::residence_warning(class, policy, &topology);
             report.warnings.extend(warning);
         }
+        if owner.is_none() {
+            report.warnings.extend(self.outside_classes(&report).await);
+        }
         Ok(report)
+    }
+
+    /// Tells an operator that a new disk has none of the classes to which its tenant is confined.
+    async fn outside_classes(&self, report: &DiskReport) -> Option<String> {
+        let tenant = Some(report.view.record.tenant).filter(|tenant| tenant.0 != 0)?;
+        let confined = self.lookup.confinement(Some(tenant)).await.ok()?;
+        let class = report.tenancy().labels.class.unwrap_or_default();
+        (!confined.allows(&class)).then(|| {
+            format!(
+                "its tenant is confined to the classes {}, and it has none of them (CLI: `hedgerow \
+                 disk set {} --class`)",
+                confined.0.join(", "),
+                report.view.record.name
+            )
+        })
     }
 }

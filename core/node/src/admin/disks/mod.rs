@@ -6,6 +6,7 @@
 mod buckets;
 mod clones;
 mod closing;
+mod confinement;
 mod container_size;
 mod create;
 mod deletion;

@@ -15,10 +15,13 @@ use hedgerow_protocol::{
 };
 
 use super::reach::is_nqn;
-use super::{Disks, erasure};
+use super::{Disks, confinement, erasure};
 use crate::admin::lookup::refuse_new_mark;
 use crate::admin::nodes::stop_warning;
 use crate::control::AdminError;
+
+const SUSPENDED_WARNING: &str =
+    "its tenant is suspended, so no client reaches it (CLI: `hedgerow tenant resume`)";
 
 impl Disks {
     pub(in crate::admin) async fn set_policy(
@@ -29,6 +32,8 @@ impl Disks {
         check_policy_change(&request.change)?;
         let entry = self.lookup.entry_for(owner, request.disk).await?;
         refuse_new_mark(&entry.record, request.change.description.as_deref())?;
+        let confined = self.lookup.confinement(owner).await?;
+        confinement::check_change(&confined, &request.change, &entry)?;
         (self.mark_protection(owner, &entry, &mut request.change)).await?;
         self.check_room_for_change(&entry, &request.change).await?;
         self.check_clustering(&entry, &request.change).await?;
@@ -71,6 +76,12 @@ pub(super) fn warnings(entry: &DiskEntry, topology: &Arc<Topology>) -> Vec<Strin
         .chain(stop_warning(entry, topology))
         .chain(erasure::erasure_warning(entry, topology))
         .chain(nvme_warning(entry))
+        .chain(
+            entry
+                .owner_terms()
+                .is_suspended
+                .then(|| SUSPENDED_WARNING.into()),
+        )
         .chain(is_unfinished(&record.description).then(|| unfinished_advice(&record.name)))
         .collect()
 }

@@ -32,7 +32,9 @@ pub(super) fn is_nqn(name: &str) -> bool {
 /// Says why the hosts that the disk's rules name cannot connect. A closed disk has its own notice.
 pub(super) fn unreachable_warning(entry: &DiskEntry, offer: Offer<'_>) -> Option<String> {
     let rules = entry.access_rules().ok()?;
-    let is_withheld = entry.options.standby().is_some() || is_unfinished(&entry.record.description);
+    let is_withheld = entry.options.standby().is_some()
+        || entry.owner_terms().is_suspended
+        || is_unfinished(&entry.record.description);
     if rules.is_closed() || is_withheld || entry.options.is_bucket() {
         return None;
     }

@@ -15,8 +15,8 @@ use hedgerow_protocol::{
 
 use super::buckets::check_no_access_rules;
 use super::{
-    Disks, LIST_REPLY_BYTES_MAX, erasure, handover, new_disk, reach, report_bytes, services,
-    settings, shares,
+    Disks, LIST_REPLY_BYTES_MAX, confinement, erasure, handover, new_disk, reach, report_bytes,
+    services, settings, shares,
 };
 use crate::admin::cluster::changed_meanwhile;
 use crate::admin::lookup::no_such_disk;
@@ -36,7 +36,10 @@ impl Disks {
         edit: &DiskEdit,
     ) -> Result<(NewDisk, DiskTenancy, Option<ClassRecord>), AdminError> {
         services::check_disk_fields(edit)?;
+        let confined = self.lookup.confinement(owner).await?;
+        let edit = &confinement::with_class(&confined, edit, None);
         let named = self.lookup.class_of(edit).await?;
+        confinement::check(&confined, edit, named.as_ref(), None)?;
         let (class, none) = (named.as_ref(), AccessRules::default());
         let mut tenancy = DiskTenancy {
             tenant: self
@@ -96,6 +99,8 @@ impl Disks {
             check_no_access_rules(name, edit)?;
         }
         let class = self.lookup.class_of(edit).await?;
+        let confined = self.lookup.confinement(owner).await?;
+        confinement::check(&confined, edit, class.as_ref(), Some(&entry))?;
         let mut policy = settings::policy_change(edit, class.as_ref(), &entry.record.policy)?;
         self.mark_protection(owner, &entry, &mut policy).await?;
         let options = services::options(edit, class.as_ref(), &entry.options.extensions);

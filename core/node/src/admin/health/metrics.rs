@@ -42,6 +42,14 @@ impl Health {
                     .gather(MetricsQuery::Rates { disks, span }, tenant)
                     .await;
                 report.sum.disks.truncate(span.disks.into());
+                let mut tenants = report.sum.tenants();
+                if let Some(own) = tenant {
+                    // A proxy may still count a disk for its former owner.
+                    let own = self.lookup.tenant_by_id(own).await?;
+                    tenants.retain(|it| own.as_ref().is_some_and(|own| own.record.name == it.name));
+                }
+                tenants.truncate(span.disks.into());
+                report.sum.set_tenants(tenants);
                 Ok(MetricsReply::Rates(report))
             }
             MetricsRequest::SlowRequests { disk } => {
@@ -161,7 +169,7 @@ impl Health {
 
 fn sum(answers: Vec<(&NodeRecord, Option<NodeMetrics>)>) -> MetricsReport {
     let mut report = MetricsReport::default();
-    let sum = &mut report.sum;
+    let (sum, mut tenants) = (&mut report.sum, Vec::new());
     for (node, answer) in answers {
         let Some(answer) = answer else {
             report.silent_nodes.push(node.name.clone());
@@ -173,12 +181,14 @@ fn sum(answers: Vec<(&NodeRecord, Option<NodeMetrics>)>) -> MetricsReport {
             second.add(counts);
         }
         sum.total.add(&answer.total);
+        tenants.extend(answer.tenants());
         sum.disks.extend(answer.disks);
         sum.active_disks = sum.active_disks.saturating_add(answer.active_disks);
         sum.slow_requests.extend(answer.slow_requests);
         sum.disk_metrics_off |= answer.disk_metrics_off;
         report.proxies.push((node.node, answer.total));
     }
+    sum.set_tenants(tenants);
     let listed = sum.disks.len();
     sum.disks = by_disk(std::mem::take(&mut sum.disks));
     let repeated = u32::try_from(listed - sum.disks.len()).unwrap_or(u32::MAX);

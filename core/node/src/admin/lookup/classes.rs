@@ -2,6 +2,7 @@
 //!
 //! Invariant: gold, silver and bronze are part of the build and are never stored.
 
+use hedgerow_env::TenantId;
 use hedgerow_protocol::{
     ClassRecord, DiskEdit, Edit, LABEL_BYTES_MAX, RecordTable, RefusalKind, check_label,
 };
@@ -31,7 +32,45 @@ pub(in crate::admin) fn own_class_key(name: &str) -> Result<&[u8], AdminError> {
     Ok(name.as_bytes())
 }
 
+/// The classes that a tenant may use, its default first. Without any it may choose every setting.
+#[derive(Debug, Default)]
+pub(in crate::admin) struct Confinement(pub(in crate::admin) Vec<String>);
+
+impl Confinement {
+    pub(in crate::admin) fn allows(&self, class: &str) -> bool {
+        self.0.is_empty() || self.0.iter().any(|own| own == class)
+    }
+
+    /// `what` completes "so it cannot ...".
+    pub(in crate::admin) fn refusal(&self, what: &str) -> AdminError {
+        let classes = self.0.join(", ");
+        let text =
+            format!("the tenant is confined to its classes ({classes}), so it cannot {what}");
+        AdminError::Refused(RefusalKind::FORBIDDEN, text)
+    }
+
+    pub(in crate::admin) fn check_class(&self, class: &str) -> Result<(), AdminError> {
+        let refusal = || self.refusal("use another class");
+        self.allows(class).then_some(()).ok_or_else(refusal)
+    }
+}
+
 impl Lookup {
+    /// That of the tenant `owner`, which makes a request. An operator has none.
+    pub(in crate::admin) async fn confinement(
+        &self,
+        owner: Option<TenantId>,
+    ) -> Result<Confinement, AdminError> {
+        let Some(owner) = owner else {
+            return Ok(Confinement::default());
+        };
+        let classes = self
+            .tenant_by_id(owner)
+            .await?
+            .map(|it| it.record.terms().classes);
+        Ok(Confinement(classes.unwrap_or_default()))
+    }
+
     /// The built-in classes, then the others by name.
     pub(in crate::admin) async fn classes(&self) -> Result<Vec<ClassRecord>, AdminError> {
         let own = self.cluster.records::<ClassRecord>(CLASSES, &[]).await?;

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use hedgerow_net::GroupClient;
 
 pub(super) use self::buckets::{ACCESS_KEYS, not_for_buckets, without_hosts};
-pub(super) use self::classes::{CLASSES, no_such_class, own_class_key};
+pub(super) use self::classes::{CLASSES, Confinement, no_such_class, own_class_key};
 pub(super) use self::disks::{BACKUP_SCHEDULES, no_such_disk, owns, refuse_standby, schedule_keys};
 pub(super) use self::shares::{not_for_shares, shown_disk_size};
 pub(super) use self::snapshots::no_such_snapshot;

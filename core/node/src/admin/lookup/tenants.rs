@@ -1,9 +1,11 @@
 //! Finds tenants, and resolves the tenant that a request names.
 
-use hedgerow_env::TenantId;
+use std::collections::BTreeMap;
+
+use hedgerow_env::{TenantId, WallTime};
 use hedgerow_protocol::{
-    DiskEdit, DiskRecord, Edit, LABEL_BYTES_MAX, RefusalKind, RootAnswer, RootQuery, TenancyAnswer,
-    TenancyQuery, TenantReport,
+    DiskEdit, DiskRecord, Edit, LABEL_BYTES_MAX, LEVEL_SAFE_DEFAULTS, RecordTable, RefusalKind,
+    RootAnswer, RootQuery, TenancyAnswer, TenancyQuery, TenantReport,
 };
 
 use super::Lookup;
@@ -107,6 +109,20 @@ impl Lookup {
             (Some(name), None) => Ok(Some(self.tenant_named(name).await?.record.tenant)),
             (Some(name), Some(own)) if self.is_called(own, name).await? => Ok(owner),
             (Some(name), Some(_)) => Err(no_such_tenant(name)),
+        }
+    }
+
+    /// When the tokens or the access keys were used last, by the keys of their records.
+    pub(in crate::admin) async fn last_uses(
+        &self,
+        table: RecordTable,
+    ) -> Result<BTreeMap<String, WallTime>, AdminError> {
+        if self.groups.directory().view().state.feature_level < LEVEL_SAFE_DEFAULTS {
+            return Ok(BTreeMap::new());
+        }
+        match self.ask_tenancy(TenancyQuery::LastUses(table)).await? {
+            TenancyAnswer::LastUses(uses) => Ok(uses.into_iter().collect()),
+            _ => Err(unexpected_answer()),
         }
     }
 

@@ -6,7 +6,7 @@ use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId, WallTime};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AccountRecord, AdminReply, AdminRequest, BucketPage,
     BucketQuery, ClassRecord, DestinationRecord, HealthReport, Principal, RecordTable, RootCommand,
-    RootOutcome, SavingsReport, ShareQuery, ShareStatus,
+    RootOutcome, SavingsReport, ShareQuery, ShareStatus, UsagePage, UsageQuery,
 };
 
 use super::AdminService;
@@ -27,6 +27,18 @@ impl ControlPlane for AdminService {
 
     fn access_key<'a>(&'a self, id: &'a str) -> Pending<'a, Option<AccessKeyRecord>> {
         Box::pin(self.buckets.access_key(id))
+    }
+
+    fn note_key_use(&self, id: &str) {
+        self.access.note_use(RecordTable::ACCESS_KEYS, id);
+    }
+
+    fn tenants(&self) -> &hedgerow_proxy::Tenants {
+        &self.tenants
+    }
+
+    fn usage(&self, query: UsageQuery) -> Pending<'_, UsagePage> {
+        Box::pin(self.tenancy.usage(None, query))
     }
 
     fn access_keys(&self) -> Pending<'_, Vec<AccessKeyView>> {

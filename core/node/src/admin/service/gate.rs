@@ -10,7 +10,7 @@
 use futures_util::FutureExt as _;
 use hedgerow_protocol::{
     AccessReply, AccessRequest, AdminReply, AdminRequest, DiskEntry, Expectation, PkiRequest,
-    Principal,
+    Principal, RecordTable,
 };
 
 use super::{AdminService, transfers};
@@ -105,13 +105,15 @@ impl AdminService {
     ) -> Result<AccessReply, AdminError> {
         Ok(match request {
             AccessRequest::Authenticate(hash) => {
-                AccessReply::Token(self.access.authenticate(hash).await?)
+                let token = self.access.authenticate(hash).await?;
+                self.access.note_use(RecordTable::TOKENS, &token.name);
+                AccessReply::Token(token)
             }
             AccessRequest::CreateToken(request) => {
                 AccessReply::Token(self.access.create_token(principal, request).await?)
             }
             AccessRequest::ListTokens => AccessReply::Tokens {
-                tokens: self.access.list_tokens().await?,
+                tokens: self.access.list_tokens_with_uses().await?,
                 now: self.env.cluster_time().estimate,
             },
             AccessRequest::RevokeToken { name, id } => {

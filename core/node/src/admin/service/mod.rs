@@ -9,6 +9,7 @@ mod control;
 mod dispatch;
 mod endpoint;
 mod gate;
+mod metering;
 mod mirrors;
 mod parts;
 mod peer_endpoint;
@@ -49,7 +50,7 @@ use crate::admin::survey::Surveyor;
 use crate::admin::tasks::Tasks;
 use crate::admin::tenancy::Tenancy;
 use crate::admin::trash::{self, Trash};
-use crate::control::AdminError;
+use crate::control::{AdminError, RootReplica};
 use crate::mirroring::MirrorDriver;
 
 /// Serves [`AdminRequest`].
@@ -79,6 +80,7 @@ pub(crate) struct AdminService {
     mirrors: Arc<Mirrors>,
     mirror_driver: Arc<MirrorDriver>,
     audited_transfers: AuditedTransfers,
+    tenants: hedgerow_proxy::Tenants,
 }
 
 impl AdminService {
@@ -136,6 +138,7 @@ impl AdminService {
             env, groups, cluster, lookup, secrets, pki, access, peers, holders, surveyor, nodes,
             tasks, disks, snapshots, kms, backups, buckets, tenancy, damage, health, mirrors,
             guards, trash, mirror_driver, audited_transfers: AuditedTransfers::default(),
+            tenants: parts.tenants,
         }
     }
 
@@ -153,6 +156,11 @@ impl AdminService {
 
     pub(crate) fn trash(&self) -> &Arc<Trash> {
         &self.trash
+    }
+
+    /// Samples tenants' storage for as long as the node runs, while it leads the root.
+    pub(crate) fn keep_sampled(&self, root: RootReplica) -> BoxFuture<'static, ()> {
+        Box::pin(Arc::clone(&self.tenancy).keep_sampled(root))
     }
 
     pub(crate) fn kms(&self) -> &Arc<Kms> {

@@ -3,7 +3,7 @@
 use hedgerow_env::Env;
 use hedgerow_namespace::ObjectStore;
 use hedgerow_net::{GroupClient, Rpc};
-use hedgerow_proxy::{Proxy, SecretKeys, Volumes};
+use hedgerow_proxy::{Proxy, SecretKeys, Tenants, Volumes};
 
 use crate::admin::peers::DialerSlot;
 use crate::admin::pki::SignerSlot;
@@ -19,6 +19,8 @@ pub(crate) struct AdminParts {
     pub(crate) proxy: Option<Proxy>,
     /// Shared with its proxy, if it has one.
     pub(crate) secret_keys: SecretKeys,
+    /// Likewise.
+    pub(crate) tenants: Tenants,
     /// What its gateways serve, if it has any.
     pub(crate) catalog: Option<Volumes>,
     /// The buckets, once the node serves.
@@ -38,6 +40,7 @@ impl AdminParts {
     pub(crate) fn new(env: Env, rpc: Rpc, groups: GroupClient) -> Self {
         Self {
             secret_keys: SecretKeys::new(env.clone(), groups.clone()),
+            tenants: Tenants::new(env.clone(), groups.directory().clone()),
             env,
             rpc,
             groups,

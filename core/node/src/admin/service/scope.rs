@@ -1,4 +1,4 @@
-//! Confines a tenant to its own disks.
+//! Confines a tenant to its own disks, and keeps a suspended one from those.
 //!
 //! Invariants: every request is listed here as allowed or forbidden; another's disk or tenant
 //! is *not found*; a change is conditional in the root on the owner, or on a revision that a change
@@ -58,6 +58,16 @@ fn reports_in(reply: &mut AdminReply) -> &mut [DiskReport] {
     }
 }
 
+/// A suspended tenant still sees its terms, its usage, its tasks and its audit log.
+fn is_open_while_suspended(request: &AdminRequest) -> bool {
+    use TenancyRequest as R;
+    matches!(
+        request,
+        AdminRequest::Access(_)
+            | AdminRequest::Tenancy(R::ListTenants | R::ShowTenant { .. } | R::Usage(_))
+    )
+}
+
 /// Refuses the requests on tenancy that a tenant may not make.
 fn check_tenancy_scope(request: &TenancyRequest) -> Result<(), AdminError> {
     use TenancyRequest as R;
@@ -69,7 +79,8 @@ fn check_tenancy_scope(request: &TenancyRequest) -> Result<(), AdminError> {
         | R::ChangeDisk { .. }
         | R::DeleteUnattachedDisk { .. }
         | R::PageDisks { .. }
-        | R::LocateDisk { .. } => Ok(()),
+        | R::LocateDisk { .. }
+        | R::Usage(_) => Ok(()),
         R::CreateTenant { .. }
         | R::SetTenant { .. }
         | R::DeleteTenant { .. }
@@ -115,8 +126,17 @@ impl AdminService {
         if tenant == TenantId(0) {
             return Err(forbidden());
         }
+        // Without its record the tenant was deleted, and owns nothing.
+        let own = self.lookup.tenant_by_id(tenant).boxed().await?;
+        let own = own.map(|report| report.record).unwrap_or_default();
+        if own.terms().is_suspended && !is_open_while_suspended(&request) {
+            let text = format!("tenant {} is suspended: ask the provider", own.name);
+            return Err(AdminError::Refused(RefusalKind::FORBIDDEN, text));
+        }
         self.check_scope(tenant, &request).boxed().await?;
+        let written = self.admit_transfer(&own, &request).boxed().await?;
         let mut reply = self.dispatch(principal, request, expected).await?;
+        self.count_transfer(&own, written, &reply);
         let reports = reports_in(&mut reply);
         reports.iter_mut().for_each(hide_refused_clients);
         reports.iter_mut().for_each(redact_condition);

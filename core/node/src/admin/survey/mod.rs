@@ -12,6 +12,7 @@ mod readers;
 mod savings;
 mod sources;
 mod space;
+mod tenants;
 mod unexported;
 mod usage;
 

@@ -33,7 +33,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// For each disk in the background: enough for tens of millions of blobs that have no counters yet.
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each disk takes a request to every shard.
-const DISKS_AT_ONCE: usize = 4;
+pub(super) const DISKS_AT_ONCE: usize = 4;
 
 /// The cluster's space, as this node measured it last.
 #[derive(Default)]
@@ -128,7 +128,7 @@ impl Surveyor {
         let entry = entries.find(|entry| owns(owner, &entry.record));
         let entry = entry.ok_or_else(|| no_such_disk(name))?;
         Ok(SavingsReport {
-            space: Some(self.measure_space(entry, DISK_TIMEOUT).await?.0),
+            space: Some(self.measure_space(&entry, DISK_TIMEOUT).await?.0),
             ..SavingsReport::default()
         })
     }
@@ -169,8 +169,8 @@ impl Surveyor {
         report
     }
 
-    /// Also returns what only snapshots keep.
-    async fn measure_cluster(&self) -> Result<(Space, u64), AdminError> {
+    /// Every disk, with the deleted ones that the trash or clones keep.
+    pub(super) async fn stored_disks(&self) -> Result<Vec<DiskEntry>, AdminError> {
         let mut entries = self.groups.disk_entries(None, GROUP_TIMEOUT).await?.entries;
         let view = self.groups.cluster_view(GROUP_TIMEOUT).await?;
         if view.state.has_retained() {
@@ -179,6 +179,12 @@ impl Surveyor {
             entries.sort_by_key(|entry| entry.record.disk);
             entries.dedup_by_key(|entry| entry.record.disk);
         }
+        Ok(entries)
+    }
+
+    /// Also returns what only snapshots keep.
+    async fn measure_cluster(&self) -> Result<(Space, u64), AdminError> {
+        let entries = self.stored_disks().await?;
         let orphans = self.groups.orphan_usage(BACKGROUND_TIMEOUT).await?;
         let sum = Space {
             unique_bytes: orphans.plain_bytes,
@@ -187,7 +193,7 @@ impl Surveyor {
             ..Space::default()
         };
         let spaces = stream::iter(entries)
-            .map(|entry| self.measure_space(entry, BACKGROUND_TIMEOUT))
+            .map(|entry| async move { self.measure_space(&entry, BACKGROUND_TIMEOUT).await })
             .buffer_unordered(DISKS_AT_ONCE);
         let add = |(mut sum, kept): (Space, u64), (space, own): (Space, u64)| async move {
             sum += space;
@@ -197,9 +203,9 @@ impl Surveyor {
     }
 
     /// Also returns what only the disk's snapshots keep.
-    async fn measure_space(
+    pub(super) async fn measure_space(
         &self,
-        entry: DiskEntry,
+        entry: &DiskEntry,
         timeout: Duration,
     ) -> Result<(Space, u64), AdminError> {
         let (record, began) = (&entry.record, self.env.now());
@@ -219,7 +225,7 @@ impl Surveyor {
             // A deleted disk is kept for the snapshots that have clones.
             (true, DiskState::Deleting) => None,
         };
-        let space = space_of(&entry, usage);
+        let space = space_of(entry, usage);
         Ok((space, snapshot_bytes.unwrap_or(space.logical_bytes)))
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: gold, silver and bronze are part of the build and are never stored.
 
+use hedgerow_env::TenantId;
 use hedgerow_protocol::{CLASSES_MAX, ClassEdit, ClassRecord, Policy, RefusalKind, check_label};
 
 use super::Tenancy;
@@ -26,6 +27,33 @@ fn check(class: &ClassRecord, edit: &ClassEdit) -> Result<(), AdminError> {
 }
 
 impl Tenancy {
+    /// The classes that a caller that is confined to `owner` may use.
+    pub(super) async fn classes_for(
+        &self,
+        owner: Option<TenantId>,
+    ) -> Result<Vec<ClassRecord>, AdminError> {
+        let confined = self.lookup.confinement(owner).await?;
+        let mut classes = self.lookup.classes().await?;
+        classes.retain(|class| confined.allows(&class.name));
+        Ok(classes)
+    }
+
+    async fn check_no_tenant_names(&self, class: &str) -> Result<(), AdminError> {
+        let mut tenants = self.lookup.tenants().await?.into_iter();
+        let names_it = |classes: Vec<String>| classes.iter().any(|own| own == class);
+        match tenants.find(|tenant| names_it(tenant.record.terms().classes)) {
+            None => Ok(()),
+            Some(tenant) => Err(AdminError::Refused(
+                RefusalKind::IN_USE,
+                format!(
+                    "tenant {0} is confined to class {class}: change its classes first (CLI: \
+                     `hedgerow tenant set {0} --classes`)",
+                    tenant.record.name
+                ),
+            )),
+        }
+    }
+
     pub(super) async fn create_class(
         &self,
         nonce: u64,
@@ -95,6 +123,7 @@ impl Tenancy {
             self.peers
                 .check_no_peer_names(("class", name), |peer| peer.class.as_deref())
                 .await?;
+            self.check_no_tenant_names(name).await?;
         }
         let delete = |present: Option<ClassRecord>| Ok(present.filter(|one| one.nonce != nonce));
         self.cluster

@@ -5,6 +5,7 @@
 
 mod classes;
 mod tenants;
+mod usage;
 
 use std::sync::Arc;
 
@@ -82,7 +83,10 @@ impl Tenancy {
                 self.set_tenant((&name, tenant), revision, &edit).await.map(one_tenant),
             R::DeleteTenant { name, tenant } => self.delete_tenant(&name, tenant).await.map(done),
 
-            R::ListClasses => self.lookup.classes().await.map(TenancyReply::Classes),
+            R::Usage(query) =>
+                self.usage(owner, query).await.map(|page| TenancyReply::Usage(page.into())),
+
+            R::ListClasses => self.classes_for(owner).await.map(TenancyReply::Classes),
             R::CreateClass { nonce, name, edit } =>
                 self.create_class(nonce, &name, &edit).await.map(one_class),
             R::SetClass { name, nonce, revision, edit } =>

@@ -2,14 +2,14 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    DEDICATED_PROXIES_MAX, RefusalKind, RootCommand, RootOutcome, RootRefusal,
-    TAG_COUNTS_SNAPSHOTS, TAG_GRANTED_BY_ID, TenancyCommand, TenancyQuery, TenantEdit,
-    TenantRecord, TenantReport, check_label,
+    DEDICATED_PROXIES_MAX, LEVEL_SAFE_DEFAULTS, RefusalKind, RootCommand, RootOutcome, RootRefusal,
+    TAG_COUNTS_SNAPSHOTS, TAG_GRANTED_BY_ID, TAG_TENANT_TERMS, TENANT_CLASSES_MAX, TenancyCommand,
+    TenancyQuery, TenantEdit, TenantRecord, TenantReport, check_label,
 };
 
 use super::Tenancy;
 use crate::admin::cluster::{changed_meanwhile, check_extensions, unexpected};
-use crate::admin::lookup::no_such_tenant;
+use crate::admin::lookup::{as_invalid, no_such_tenant};
 use crate::control::AdminError;
 
 /// Attempts to take the next id before the caller is told to try again.
@@ -20,6 +20,7 @@ const NODE_NAME_BYTES_MAX: usize = 256;
 /// Keeps oversized input out of the root's log.
 fn check(record: &TenantRecord) -> Result<(), AdminError> {
     check_label("tenant", &record.name, &record.description).map_err(AdminError::invalid)?;
+    record.terms().check().map_err(AdminError::invalid)?;
     let names = &record.proxies;
     let is_too_long = |name: &String| name.len() > NODE_NAME_BYTES_MAX;
     if names.len() > DEDICATED_PROXIES_MAX || names.iter().any(is_too_long) {
@@ -30,13 +31,22 @@ fn check(record: &TenantRecord) -> Result<(), AdminError> {
     Ok(())
 }
 
-fn check_fields(edit: &TenantEdit) -> Result<(), AdminError> {
-    let mut others = edit.extensions.clone();
-    others.remove(TAG_COUNTS_SNAPSHOTS);
-    check_extensions(&others)
-}
-
 impl Tenancy {
+    async fn check_edit(&self, edit: &TenantEdit) -> Result<(), AdminError> {
+        let mut others = edit.extensions.clone();
+        others.remove(TAG_COUNTS_SNAPSHOTS);
+        let Some(terms) = edit.terms() else {
+            return check_extensions(&others);
+        };
+        others.remove(TAG_TENANT_TERMS);
+        check_extensions(&others)?;
+        self.cluster.check_level(LEVEL_SAFE_DEFAULTS).await?;
+        for class in terms.classes.iter().flatten().take(TENANT_CLASSES_MAX) {
+            self.lookup.class_named(class).await.map_err(as_invalid)?;
+        }
+        Ok(())
+    }
+
     /// The tenants that a caller that is confined to `owner` may see.
     pub(super) async fn tenants_for(
         &self,
@@ -73,7 +83,7 @@ impl Tenancy {
         name: &str,
         edit: &TenantEdit,
     ) -> Result<TenantReport, AdminError> {
-        check_fields(edit)?;
+        self.check_edit(edit).await?;
         let mut record = edit.applied_to(TenantRecord {
             nonce,
             name: name.to_owned(),
@@ -109,7 +119,7 @@ impl Tenancy {
         revision: u64,
         edit: &TenantEdit,
     ) -> Result<TenantReport, AdminError> {
-        check_fields(edit)?;
+        self.check_edit(edit).await?;
         let present = self.lookup.tenant_named(name).await?;
         if present.record.tenant != tenant {
             return Err(changed_meanwhile("tenant"));

@@ -1,6 +1,6 @@
 //! A quota that counts snapshots, as operators and tenants see it.
 
-use hedgerow_admin::{AlertKind, ErrorCode, TenantChange};
+use hedgerow_admin::{AlertKind, ErrorCode};
 use serde_json::json;
 
 use super::{code, form, names, snapshot, try_snapshot};
@@ -12,9 +12,8 @@ const GIB: u64 = 1 << 30;
 async fn a_schedule_that_the_quota_refuses_shows_until_there_is_room() {
     let (cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
     let admin = n1.admin();
-    let tenant = form(json!({"name": "acme", "quota_bytes": 2 * GIB}));
-    let counting = form(json!({"quota_counts_snapshots": true}));
-    let made = admin.create_tenant_with(tenant, counting, None).await;
+    let tenant = json!({"name": "acme", "quota_bytes": 2 * GIB, "quota_counts_snapshots": true});
+    let made = admin.create_tenant(form(tenant), None).await;
     assert_eq!(made.unwrap().snapshot_bytes, Some(0));
     let spec = form(json!({"name": "a", "size_bytes": GIB, "tenant": "acme"}));
     let disk = admin.provision_disk(spec, None).await.unwrap();
@@ -38,7 +37,7 @@ async fn a_schedule_that_the_quota_refuses_shows_until_there_is_room() {
     assert!(is_alerted().await);
 
     let not_counting = form(json!({"quota_counts_snapshots": false}));
-    let changed = admin.change_tenant_with(&tenant, TenantChange::default(), not_counting);
+    let changed = admin.change_tenant(&tenant, not_counting);
     let changed = changed.await.unwrap();
     assert_eq!(
         (changed.provisioned_bytes, changed.snapshot_bytes),

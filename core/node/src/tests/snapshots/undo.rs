@@ -63,9 +63,8 @@ async fn the_request_of_an_older_command_line_takes_the_snapshot_too() {
 async fn a_revert_whose_snapshot_does_not_fit_names_the_flag() {
     let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
     let admin = n1.admin();
-    let tenant = form(json!({"name": "acme", "quota_bytes": 2 * GIB}));
-    let counting = form(json!({"quota_counts_snapshots": true}));
-    let making = admin.create_tenant_with(tenant, counting, None);
+    let tenant = json!({"name": "acme", "quota_bytes": 2 * GIB, "quota_counts_snapshots": true});
+    let making = admin.create_tenant(form(tenant), None);
     making.await.unwrap();
     let spec = form(json!({"name": "a", "size_bytes": GIB, "tenant": "acme"}));
     admin.provision_disk(spec, None).await.unwrap();
@@ -115,9 +114,8 @@ async fn a_revert_in_a_cluster_without_a_trash_needs_the_flag() {
 async fn nothing_is_purged_for_a_disk_that_the_quota_refuses_anyway() {
     let (_cluster, [n1, _n2, _n3]) = Cluster::of_three().await;
     let admin = n1.admin();
-    let tenant = form(json!({"name": "acme", "quota_bytes": GIB}));
-    let counting = form(json!({"quota_counts_snapshots": false}));
-    let making = admin.create_tenant_with(tenant, counting, None);
+    let tenant = json!({"name": "acme", "quota_bytes": GIB, "quota_counts_snapshots": false});
+    let making = admin.create_tenant(form(tenant), None);
     making.await.unwrap();
     let provide = |size_bytes: u64| {
         let spec = form(json!({"name": "a", "size_bytes": size_bytes, "tenant": "acme"}));

@@ -13,7 +13,7 @@ use hedgerow_protocol::{
 
 use super::{quota, tenants};
 use crate::fields::after_prefix;
-use crate::root::{keys, listing, query, snapshots, tables};
+use crate::root::{keys, listing, query, snapshots, tables, usage};
 use crate::state::{Pair, StateError, View};
 
 pub(in crate::root) fn answer(
@@ -37,6 +37,10 @@ pub(in crate::root) fn answer(
         TenancyQuery::Page { range, tenant } => page(view, range, *tenant),
         TenancyQuery::EntriesUnless(known) => entries_since(view, *known, false),
         TenancyQuery::ChangesSince(known) => entries_since(view, *known, true),
+        TenancyQuery::Usage(query) => Ok(TenancyAnswer::Usage(usage::page(view, query)?.into())),
+        TenancyQuery::LastUses(table) => {
+            usage::last_uses(view, *table).map(TenancyAnswer::LastUses)
+        }
     }
 }
 
@@ -147,17 +151,20 @@ fn page(
     })
 }
 
-/// Adds owners, classes, rules, dedicated proxies and the revision to a list of disks.
+/// Adds owners with their terms, classes, rules, dedicated proxies and the revision to a list.
 pub(in crate::root) fn fill(view: &dyn View, list: &mut DiskEntries) -> Result<(), StateError> {
-    let mut names = BTreeMap::from([(TenantId(0), None)]);
+    let mut owners = BTreeMap::from([(TenantId(0), (None, None))]);
     for entry in &mut list.entries {
         let tenancy = super::read(view, &entry.record)?;
-        let name = match names.entry(tenancy.tenant) {
+        let (name, terms) = match owners.entry(tenancy.tenant) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(unknown) => {
-                unknown.insert(tenants::read(view, tenancy.tenant)?.map(|record| record.name))
+                let owner = tenants::read(view, tenancy.tenant)?;
+                let terms = owner.as_ref().and_then(TenantRecord::owner_terms);
+                unknown.insert((owner.map(|record| record.name), terms))
             }
         };
+        terms.iter().for_each(|terms| entry.set_owner_terms(terms));
         entry.set_access_rules(&tenancy.rules);
         entry.set_labels(&DiskLabels {
             tenant: name.clone(),

@@ -5,13 +5,14 @@
 
 use hedgerow_env::TenantId;
 use hedgerow_protocol::{
-    BlockedCommand, DEDICATED_PROXIES_MAX, DedicatedProxies, RefusalKind, Roles, RootOutcome,
-    TAG_COUNTS_SNAPSHOTS, TENANTS_MAX, TenantRecord, check_label, encode,
+    BlockedCommand, DEDICATED_PROXIES_MAX, DedicatedProxies, LEVEL_SAFE_DEFAULTS, RefusalKind,
+    Roles, RootOutcome, RootRefusal, TAG_COUNTS_SNAPSHOTS, TAG_TENANT_TERMS, TENANTS_MAX,
+    TenantRecord, check_label, encode,
 };
 
 use super::{check_guards_level, quota};
 use crate::root::tables::{self, Stop, invalid, refusal};
-use crate::root::{keys, snapshots, trash};
+use crate::root::{keys, snapshots, trash, usage};
 use crate::state::{StateError, Update, View};
 
 pub(super) fn read(view: &dyn View, tenant: TenantId) -> Result<Option<TenantRecord>, StateError> {
@@ -75,8 +76,13 @@ pub(super) fn put(state: &mut dyn Update, record: &TenantRecord) -> Result<RootO
     if record.extensions.get(TAG_COUNTS_SNAPSHOTS).is_some() {
         check_guards_level(state)?;
     }
+    if record.extensions.get(TAG_TENANT_TERMS).is_some() {
+        check_terms(state, record)?;
+    }
     // The tags of the committed level, not those of this build: every replica must decide alike.
-    let checked = record.extensions.check(&[TAG_COUNTS_SNAPSHOTS]);
+    let checked = record
+        .extensions
+        .check(&[TAG_COUNTS_SNAPSHOTS, TAG_TENANT_TERMS]);
     checked.map_err(|error| invalid(format!("tenant: {error}")))?;
     let is_next = match &present {
         Some(present) => present.revision + 1 == record.revision && present.name == record.name,
@@ -103,6 +109,17 @@ pub(super) fn put(state: &mut dyn Update, record: &TenantRecord) -> Result<RootO
     }
     state.put(&keys::tenant(tenant), &encode(record))?;
     Ok(RootOutcome::Done)
+}
+
+fn check_terms(view: &dyn View, record: &TenantRecord) -> Result<(), Stop> {
+    // Older replicas refuse the field too, as one that they do not know.
+    let (needed, committed) = (LEVEL_SAFE_DEFAULTS, tables::feature_level(view)?);
+    if committed < needed {
+        return Err(RootRefusal::FeatureLevel { needed, committed }.into());
+    }
+    let terms = record.stated_terms();
+    let terms = terms.ok_or_else(|| invalid("the tenant's terms cannot be read"))?;
+    Ok(terms.check().map_err(invalid)?)
 }
 
 fn check_new(view: &dyn View, name: &str) -> Result<(), Stop> {
@@ -160,5 +177,8 @@ pub(super) fn delete(state: &mut dyn Update, tenant: TenantId) -> Result<RootOut
     state.delete(&keys::tenant_usage(tenant))?;
     state.delete(&keys::dedicated(tenant))?;
     state.delete(&keys::tenant(tenant))?;
+    if tables::feature_level(state)? >= LEVEL_SAFE_DEFAULTS {
+        usage::remember_tenant(state, tenant, name)?;
+    }
     Ok(RootOutcome::Done)
 }
