@@ -20,7 +20,7 @@ use crate::keys::{self, MaybeCipher};
 use crate::manifest::{Entry, INDEX_BYTES, LEAF_BYTES, Manifest, total_bytes};
 use crate::object::CHUNK_BYTES;
 use crate::owner::Origin;
-use crate::settings::{self, completed, keep_rdm};
+use crate::settings::{self, completed, keep_confined_class, keep_rdm};
 use crate::{Backup, BackupError, IN_FLIGHT, Progress, Repository, Result, access, bucket};
 
 /// What to restore a backup as.
@@ -119,6 +119,7 @@ async fn plan(reader: &Reader<'_>, client: &AdminClient, request: RestoreRequest
     let origin = Origin::find(client, source).await?;
     let changes_tenant = origin.choose_tenant(source, &mut spec)?;
     let inherits_data_centres = origin.choose_data_centres(source, &mut spec)?;
+    keep_confined_class(client, &mut spec, manifest).await?;
     let (mut spec, mut warnings) = (completed(spec, manifest), Vec::new());
     if manifest.bucket.is_none() {
         let (env, sources) = (&reader.repository.env, (source, origin.original.as_ref()));

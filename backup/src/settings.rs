@@ -3,7 +3,7 @@
 //! Invariant: the table of settings decides what a restore keeps, and it names the others.
 //! Does not: decide who may use the copy (`access` does).
 
-use hedgerow_admin::{AdminClient, DiskDetails, DiskSettings, DiskSpec, HasPolicy as _};
+use hedgerow_admin::{AdminClient, DiskDetails, DiskSettings, DiskSpec, HasPolicy as _, Tenant};
 use hedgerow_protocol::SettingOperation;
 
 use crate::manifest::{Manifest, SourceDisk};
@@ -42,6 +42,22 @@ pub(crate) fn completed(mut spec: DiskSpec, manifest: &Manifest) -> DiskSpec {
         spec.description = kept.get("description").unwrap_or_default();
     }
     spec
+}
+
+/// Gives `spec` the original's class if its tenant is confined to that, since such a tenant cannot ask
+/// for the original's policy.
+pub(crate) async fn keep_confined_class(
+    client: &AdminClient,
+    spec: &mut DiskSpec,
+    manifest: &Manifest,
+) -> crate::Result<()> {
+    let original: Option<String> = manifest.disk.settings().get("class");
+    if let (None, Some(class), Some(tenant)) = (&spec.class, original, &spec.tenant) {
+        let tenants = client.list_tenants().await?;
+        let allows = |it: &Tenant| it.name == *tenant && it.classes.contains(&class);
+        spec.class = tenants.iter().any(allows).then_some(class);
+    }
+    Ok(())
 }
 
 fn was_rdm(original: &SourceDisk) -> bool {

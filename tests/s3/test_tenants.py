@@ -97,5 +97,7 @@ def test_the_access_log_has_each_request_and_no_secret():
     text = json.dumps(lines)
     assert key["secret"] not in text
     assert url.partition("X-Amz-Signature=")[2] not in text
+    own.copy_object(Bucket="logged", Key="copy", CopySource={"Bucket": "logged", "Key": name})
+    wait_until(lambda: logged("logged")[-1].get("source_object") == name)
     listed = hedgerow("key", "list")["keys"]
     assert next(it for it in listed if it["id"] == key["id"])["last_used_at"]

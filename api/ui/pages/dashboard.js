@@ -249,7 +249,7 @@ function TenantLoad() {
 /** @param {{ name: string }} props */
 function TenantDashboard({ name }) {
   const tenant = useResource(path`/tenants/${name}`);
-  const isServed = !tenant.data?.suspended;
+  const isServed = tenant.data?.suspended === false;
   return html`<${Page} title="Dashboard" summary="Tenant ${name}"
     actions=${isServed && addDiskButton()}>
     <${Loaded} resource=${tenant}>${tenantFigures}<//>

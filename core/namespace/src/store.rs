@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -35,10 +36,6 @@ const BUSY_PAUSE: Duration = Duration::from_millis(100);
 /// A step that waits asks this often whether its bucket has got a speed limit.
 const LIMIT_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// A step of a transfer waits this long to learn of a suspension, so that an election of the root
-/// holds it up little.
-const RECHECK_TIMEOUT: Duration = Duration::from_millis(250);
-
 /// Configurations with their sizes.
 #[derive(Default)]
 struct Configs {
@@ -66,11 +63,16 @@ impl Configs {
 pub struct ObjectStore(Arc<Inner>, RequestScope, Audience);
 
 /// Whom a store works for.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone)]
 enum Audience {
     Operators,
-    /// They reach no bucket of a suspended tenant.
-    Clients,
+    /// They reach no bucket of a suspended tenant. The flag says that a transfer has learned of one.
+    Clients(Arc<AtomicBool>),
+}
+
+fn refuse_if_suspended(is_suspended: bool) -> Result<(), ObjectError> {
+    let refusal = || ObjectError::Denied("the bucket's tenant is suspended".into());
+    (!is_suspended).then_some(()).ok_or_else(refusal)
 }
 
 struct Inner {
@@ -100,36 +102,46 @@ impl ObjectStore {
     /// The same buckets, but for those of suspended tenants.
     #[must_use]
     pub fn for_clients(&self) -> Self {
-        Self(Arc::clone(&self.0), self.1.clone(), Audience::Clients)
+        let audience = Audience::Clients(Arc::default());
+        Self(Arc::clone(&self.0), self.1.clone(), audience)
     }
 
     /// Refuses a client the bucket of a suspended tenant.
     pub(crate) fn check_open(&self, bucket: &BucketEntry) -> Result<(), ObjectError> {
-        match self.2 == Audience::Clients && bucket.disk.owner_terms().is_suspended {
-            true => Err(ObjectError::Denied(
-                "the bucket's tenant is suspended".into(),
-            )),
-            false => Ok(()),
-        }
+        let is_client = matches!(self.2, Audience::Clients(_));
+        refuse_if_suspended(is_client && bucket.disk.owner_terms().is_suspended)
     }
 
-    /// The same for a transfer that has begun, whose entry may be hours old.
-    async fn check_still_open(&self, bucket: &BucketEntry) -> Result<(), ObjectError> {
+    /// The same for a step of a transfer, whose entry may be hours old. It does not wait for the root,
+    /// whose answer counts for the next step.
+    fn check_still_open(&self, bucket: &BucketEntry) -> Result<(), ObjectError> {
         let record = &bucket.disk.record;
-        if self.2 == Audience::Operators || record.tenant.0 == 0 {
+        let (Audience::Clients(is_suspended), 1..) = (&self.2, record.tenant.0) else {
             return Ok(());
-        }
+        };
         let finding = self.service().find(&record.name, false);
-        match self.env().timeout(RECHECK_TIMEOUT, finding).await {
-            Ok(Ok(found)) if found.disk.record.disk == record.disk => self.check_open(&found),
-            _ => Ok(()),
+        let (disk, learned) = (record.disk, Arc::clone(is_suspended));
+        let mut learning = Box::pin(async move {
+            if let Ok(found) = finding.await
+                && found.disk.record.disk == disk
+            {
+                learned.store(found.disk.owner_terms().is_suspended, Ordering::Relaxed);
+            }
+        });
+        if learning.as_mut().now_or_never().is_none() {
+            self.env().spawn("bucket-terms", learning);
         }
+        refuse_if_suspended(is_suspended.load(Ordering::Relaxed))
     }
 
     /// The same buckets for one client's request.
     #[must_use]
     pub fn within(&self, scope: &RequestScope) -> Self {
-        Self(Arc::clone(&self.0), scope.clone(), self.2)
+        let audience = match self.2 {
+            Audience::Operators => Audience::Operators,
+            Audience::Clients(_) => Audience::Clients(Arc::default()),
+        };
+        Self(Arc::clone(&self.0), scope.clone(), audience)
     }
 
     /// The request that it works for.
@@ -183,7 +195,7 @@ impl ObjectStore {
         mut data: Bytes,
     ) -> Result<(ObjectReply, Bytes), ObjectError> {
         let (env, trace) = (self.env(), &self.1.trace);
-        self.check_still_open(&bucket).await?;
+        self.check_still_open(&bucket)?;
         if matches!(action, ObjectAction::Open { .. }) {
             data = Bytes::from_static(ObjectAction::CONTINUES);
         }
@@ -319,7 +331,10 @@ impl ObjectStore {
     /// # Errors
     /// [`ObjectError`].
     pub async fn describe(&self, entry: Arc<BucketEntry>) -> Result<Bucket, ObjectError> {
-        self.check_open(&entry)?;
+        self.check_open(&entry).inspect_err(|_| {
+            let owner = entry.disk.labels().tenant;
+            (self.1.notes).note(|facts| facts.owner = facts.owner.take().or(owner));
+        })?;
         let bucket = self.describe_as_stored(entry).await?;
         match bucket.is_handover_due() {
             true => bucket.complete_handover().boxed().await,

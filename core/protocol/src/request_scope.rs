@@ -52,6 +52,8 @@ pub struct RequestFacts {
     pub bucket: Option<String>,
     /// The object that it names.
     pub object: Option<String>,
+    /// The bucket or container, and the object, that a copy reads.
+    pub source: Option<(String, String)>,
     /// The tenant whose usage it is: the owner of the bucket or the account.
     pub payer: TenantId,
     /// The name of the owner of the bucket or the account.

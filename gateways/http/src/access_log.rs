@@ -52,6 +52,10 @@ struct Line<'a> {
     operation: &'a str,
     bucket: Option<&'a str>,
     object: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source_bucket: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source_object: Option<&'a str>,
     /// Of a request that was refused before its names were read.
     #[serde(skip_serializing_if = "Option::is_none")]
     path: Option<&'a str>,
@@ -103,6 +107,8 @@ impl AccessLog {
             operation: served.operation.0,
             bucket: facts.bucket.as_deref(),
             object: facts.object.as_deref(),
+            source_bucket: facts.source.as_ref().map(|(bucket, _)| &**bucket),
+            source_object: facts.source.as_ref().map(|(_, object)| &**object),
             path: facts.bucket.is_none().then(|| served.uri.path()),
             owner: facts.owner.as_deref(),
             status: served.status.map(|status| status.as_u16()),

@@ -154,6 +154,7 @@ impl Request {
             refuse!(InvalidArgument, "x-amz-copy-source must be BUCKET/KEY");
         };
         check_key(key)?;
+        (self.scope.notes).note(|facts| facts.source = Some((bucket.into(), key.into())));
         Ok(CopySource {
             bucket: bucket.into(),
             key: key.into(),

@@ -137,7 +137,11 @@ impl Gateway {
             target.container.map(Into::into),
             target.object.map(Into::into),
         );
-        (request.scope.notes).note(|facts| (facts.bucket, facts.object) = names);
+        request.scope.notes.note(|facts| {
+            (facts.bucket, facts.object) = names;
+            facts.owner =
+                (target.account.strip_prefix(crate::names::ACCOUNT_PREFIX)).map(Into::into);
+        });
         if method == "OPTIONS" {
             return cors::preflight(self, request, target).await;
         }

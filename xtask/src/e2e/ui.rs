@@ -43,6 +43,9 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         "close, open and restore a disk, and change several at once",
         || run("disks.test.js"),
     )?;
+    step("limit, bill and suspend a tenant", || {
+        run("tenants.test.js")
+    })?;
     step("damage, delete and move backups", || run("backups.test.js"))?;
     step("double-click, and empty a list's last page", || {
         run("controls.test.js")

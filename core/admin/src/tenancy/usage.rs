@@ -25,7 +25,7 @@ pub const USAGE_REQUEST_KINDS: [(Figure, &str); 6] = [
 ];
 const CSV_HEAD: &str = "period,tenant,tenant_id,deleted,provisioned_byte_hours,stored_byte_hours,\
     snapshot_byte_hours,trash_byte_hours,read_bytes,written_bytes,get_requests,head_requests,\
-    put_requests,list_requests,delete_requests,other_requests,gaps\r\n";
+    put_requests,list_requests,delete_requests,other_requests,gaps,final\r\n";
 const DATE_CHARACTERS: usize = "2027-01-31".len();
 const MONTH_CHARACTERS: usize = "2027-01".len();
 
@@ -126,6 +126,8 @@ pub struct Usage {
     /// Whether the period has ended, and all of it has been counted or is a gap.
     pub is_final: bool,
     #[serde(skip)]
+    counted_until: WallTime,
+    #[serde(skip)]
     asked: UsagePeriod,
 }
 
@@ -224,6 +226,8 @@ pub enum GapKind {
     Traffic,
     /// Byte-hours, while the cluster could not be measured.
     Storage,
+    /// Everything, before the cluster was upgraded to count it.
+    Upgrade,
 }
 
 impl From<Amounts> for UsageFigures {
@@ -267,9 +271,12 @@ impl From<hedgerow_protocol::TenantUsage> for TenantUsage {
 }
 
 impl Gap {
-    fn new(gap: &UsageGap, page: &UsagePage) -> Self {
-        let (from, to) = (gap.from.to_string(), gap.to.to_string());
+    fn new(gap: &UsageGap, period: UsagePeriod, page: &UsagePage) -> Self {
+        let is_before_upgrade = gap.from == WallTime(0);
+        let from = is_before_upgrade.then(|| period.first.start());
+        let (from, to) = (from.unwrap_or(gap.from).to_string(), gap.to.to_string());
         let (kind, node, what) = match gap.uncounted {
+            _ if is_before_upgrade => (GapKind::Upgrade, None, "nothing was counted yet".into()),
             Uncounted::Storage => (
                 GapKind::Storage,
                 None,
@@ -300,10 +307,11 @@ impl Usage {
     /// The usage of `period` in `page`, which has every tenant.
     #[must_use]
     pub fn new(period: UsagePeriod, page: UsagePage) -> Self {
-        let gaps = Vec::from_iter(page.gaps.iter().map(|gap| Gap::new(gap, &page)));
+        let gaps = Vec::from_iter(page.gaps.iter().map(|gap| Gap::new(gap, period, &page)));
         let mut tenants = Vec::from_iter(page.tenants.into_iter().map(TenantUsage::from));
         tenants.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         let (since, sampled) = page.sampled.unzip();
+        let counted_until = sampled.unwrap_or(page.reported).min(page.reported);
         Self {
             period: period.to_string(),
             tenants,
@@ -311,9 +319,22 @@ impl Usage {
             counted_since: since.map(|time| time.to_string()),
             storage_counted_until: sampled.map(|time| time.to_string()),
             traffic_counted_until: page.reported.to_string(),
-            is_final: sampled.unwrap_or(page.reported).min(page.reported) >= period.last.end(),
+            is_final: counted_until >= period.last.end(),
+            counted_until,
             asked: period,
         }
+    }
+
+    /// The days on which `tenant` has used anything, or that have a gap.
+    fn days_of(&self, tenant: &TenantUsage) -> Vec<(UsagePeriod, Amounts)> {
+        let days =
+            (self.asked.first.0..=self.asked.last.0).map(|day| UsagePeriod::of_day(Day(day)));
+        let row = |day: UsagePeriod| {
+            let used = tenant.days.iter().find(|it| it.period == day);
+            let in_gap = || (self.gaps.iter().any(|gap| day.touches(gap))).then(Amounts::default);
+            Some((day, used.map(|it| it.total.amounts).or_else(in_gap)?))
+        };
+        days.filter_map(row).collect()
     }
 
     /// As RFC 4180 has it: a row for each tenant, or `by_day` for each tenant and day. Names are
@@ -323,17 +344,18 @@ impl Usage {
         let mut text = String::from(CSV_HEAD);
         for tenant in &self.tenants {
             let rows = match by_day {
-                true => Vec::from_iter(tenant.days.iter().map(|it| (it.period, &it.total))),
-                false => vec![(self.asked, &tenant.total)],
+                true => self.days_of(tenant),
+                false => vec![(self.asked, tenant.total.amounts)],
             };
             // A name begins with a letter or digit and has no quote, so it is no formula.
             let (name, id, deleted) = (&tenant.name, tenant.id, u8::from(tenant.deleted));
-            for (period, figures) in rows {
-                let amounts = figures.amounts.0.map(|amount| amount.to_string()).join(",");
+            for (period, amounts) in rows {
+                let amounts = amounts.0.map(|amount| amount.to_string()).join(",");
+                let is_final = u8::from(self.counted_until >= period.last.end());
                 let gaps = self.gaps.iter().filter(|gap| period.touches(gap)).count();
                 write!(
                     text,
-                    "\"{period}\",\"{name}\",{id},{deleted},{amounts},{gaps}\r\n"
+                    "\"{period}\",\"{name}\",{id},{deleted},{amounts},{gaps},{is_final}\r\n"
                 )
                 .expect("a string takes any text");
             }
@@ -417,19 +439,21 @@ mod tests {
             gaps: vec![UsageGap {
                 uncounted: Uncounted::Storage,
                 from: third.start(),
-                to: WallTime(third.start().0 + 1),
+                to: third.end(),
             }],
+            reported: third.start(),
             ..UsagePage::default()
         };
         let usage = Usage::new(period("2027-01"), page);
         let rows = |by_day| Vec::from_iter(usage.to_csv(by_day).lines().skip(1).map(String::from));
         assert_eq!(
             rows(false),
-            [r#""2027-01","007",4,0,2,4,6,8,10,12,14,16,18,20,22,24,1"#]
+            [r#""2027-01","007",4,0,2,4,6,8,10,12,14,16,18,20,22,24,1,0"#]
         );
         let days = [
-            r#""2027-01-02","007",4,0,1,2,3,4,5,6,7,8,9,10,11,12,0"#,
-            r#""2027-01-03","007",4,0,1,2,3,4,5,6,7,8,9,10,11,12,1"#,
+            r#""2027-01-02","007",4,0,1,2,3,4,5,6,7,8,9,10,11,12,0,1"#,
+            r#""2027-01-03","007",4,0,1,2,3,4,5,6,7,8,9,10,11,12,1,0"#,
+            r#""2027-01-04","007",4,0,0,0,0,0,0,0,0,0,0,0,0,0,1,0"#,
         ];
         assert_eq!(rows(true), days);
         assert_eq!(CSV_HEAD.split(',').count(), days[0].split(',').count());

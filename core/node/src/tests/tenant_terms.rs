@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hedgerow_admin::{ErrorCode, GapKind, RoleName, Usage, UsageFigures};
 use hedgerow_ports::{BlockCatalog as _, BlockDevice, BlockSession, OpenError, OperationTag};
-use hedgerow_protocol::{ObjectError, PolicyChange, Principal};
+use hedgerow_protocol::{ObjectError, ObjectRange, PolicyChange, Principal, VersionChoice};
 use hedgerow_proxy::Volumes;
 use serde_json::{Value, json};
 
@@ -128,7 +128,7 @@ async fn a_confined_tenant_gets_only_its_classes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_suspended_tenant_is_closed_to_clients_and_open_to_operators() {
-    let (cluster, [n1, n2, _n3]) = Cluster::of_three().await;
+    let (cluster, [n1, n2, _n3]) = Cluster::of_three_large().await;
     let client = log_in(&n2, "acme", RoleName::Tenant).await;
     create(&client, "disk", json!({})).await.unwrap();
     let bucket = form(json!({"name": "photos"}));
@@ -137,6 +137,9 @@ async fn a_suspended_tenant_is_closed_to_clients_and_open_to_operators() {
     let session = open(&volumes, "disk").await.unwrap();
     let opened = store.bucket("photos").await.unwrap();
     put(&opened, "key", b"data").await.unwrap();
+    put(&opened, "large", &vec![7; 6 << 20]).await.unwrap();
+    let download = opened.get("large", VersionChoice::Current, ObjectRange::All);
+    let mut download = download.await.unwrap();
 
     set_terms(&n1, json!({"suspended": true})).await;
     cluster
@@ -150,10 +153,13 @@ async fn a_suspended_tenant_is_closed_to_clients_and_open_to_operators() {
         store.bucket("photos").await,
         Err(ObjectError::Denied(_))
     ));
-    assert!(matches!(
-        get(&opened, "key").await,
-        Err(ObjectError::Denied(_))
-    ));
+    let ended = loop {
+        match download.next().await {
+            Ok(Some(_)) => {}
+            ended => break ended,
+        }
+    };
+    assert!(matches!(ended, Err(ObjectError::Denied(_))), "{ended:?}");
     assert_eq!(code(client.show_disk("disk").await), ErrorCode::Forbidden);
     assert!(client.show_tenant("acme").await.unwrap().suspended);
     client.usage(None, None).await.unwrap();
@@ -163,6 +169,7 @@ async fn a_suspended_tenant_is_closed_to_clients_and_open_to_operators() {
     set_terms(&n1, json!({"suspended": false})).await;
     cluster.env.sleep(3 * SECOND).await;
     open(&volumes, "disk").await.unwrap();
+    let opened = store.bucket("photos").await.unwrap();
     assert_eq!(get(&opened, "key").await.unwrap(), b"data");
     assert!(n1.admin().tokens().await.unwrap()[0].last_used_at.is_some());
 }

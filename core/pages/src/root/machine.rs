@@ -283,6 +283,7 @@ fn finalise(state: &mut dyn Update, index: u64, level: u16) -> Result<RootOutcom
     let committed = RootMachine::feature_level(state)?;
     if level > committed {
         super::paths::finalise(state, committed, level)?;
+        super::usage::finalise(state, committed, level)?;
         tables::write_number(state, &keys::feature(), u64::from(level))?;
         if status::is_enabled(state)? {
             status::touch(state, index)?;

@@ -53,6 +53,12 @@ pub(super) async fn copy(session: &Session, addressed: Place<'_>) -> Result<Resp
 
 async fn transfer(session: &Session, from: Place<'_>, to: Place<'_>) -> Result<Response> {
     let request = &session.request;
+    let names = |place: &Place<'_>| (String::from(place.container), String::from(place.key));
+    request.scope.notes.note(|facts| {
+        let (container, key) = names(&to);
+        (facts.bucket, facts.object) = (Some(container), Some(key));
+        facts.source = Some(names(&from));
+    });
     let mut source = Source::open(session, from, request.is_manifest("get")).await?;
     // `If-None-Match: *` is about the destination; every other condition is about the source.
     let absent = request.header("if-none-match") == Some("*");

@@ -102,7 +102,7 @@ pub(super) fn check(
         (None, _) => return Err(confinement.refusal("have a disk without a class")),
     };
     match decided.changed_by(edit)? {
-        Some(setting) => Err(confinement.refusal(&format!("choose the {setting}"))),
+        Some(setting) => Err(confinement.refusal(&format!("choose the {setting}, only a class"))),
         None => Ok(()),
     }
 }

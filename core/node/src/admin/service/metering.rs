@@ -13,7 +13,7 @@ use super::AdminService;
 use crate::control::AdminError;
 
 /// With the time of the transfer itself, this stays below the client's time-out of 20 s.
-const THROTTLE_TIMEOUT: Duration = Duration::from_secs(5);
+const THROTTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The bytes of a disk that `request` reads, and those that it writes.
 fn disk_bytes(request: &AdminRequest) -> Option<(u64, u64)> {

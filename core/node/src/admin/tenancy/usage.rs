@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use hedgerow_env::{TenantId, event};
 use hedgerow_protocol::{
-    LEVEL_SAFE_DEFAULTS, RootCommand, TenancyAnswer, TenancyCommand, TenancyQuery, Uncounted,
-    UsageCommand, UsagePage, UsageQuery,
+    LEVEL_SAFE_DEFAULTS, RootCommand, TenancyAnswer, TenancyCommand, TenancyQuery,
+    USAGE_MONTHS_KEPT, Uncounted, UsageCommand, UsagePage, UsageQuery,
 };
 
 use super::Tenancy;
@@ -36,6 +36,10 @@ impl Tenancy {
         }
         self.cluster.check_level(LEVEL_SAFE_DEFAULTS).await?;
         (query.owner, query.now) = (owner, self.cluster.env().cluster_time().estimate);
+        if query.first.month() + USAGE_MONTHS_KEPT < query.now.months() {
+            let text = format!("usage is kept for {USAGE_MONTHS_KEPT} months after its month");
+            return Err(AdminError::invalid(text));
+        }
         let (name, is_first) = (query.name.clone(), query.after == TenantId(0));
         let TenancyAnswer::Usage(mut page) =
             self.lookup.ask_tenancy(TenancyQuery::Usage(query)).await?

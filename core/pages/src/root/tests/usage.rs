@@ -26,8 +26,11 @@ fn only(figure: Figure, amount: u64) -> Amounts {
 }
 
 fn cluster() -> Root {
+    cluster_at(FEATURE_LEVEL)
+}
+
+fn cluster_at(feature_level: u16) -> Root {
     let mut root = Root::ready();
-    let feature_level = FEATURE_LEVEL;
     root.run(RootCommand::Finalise { feature_level });
     let record = Box::new(TenantRecord {
         tenant: ACME,
@@ -150,14 +153,29 @@ fn a_month_is_written_hourly_and_outlasts_its_tenant_for_thirteen_months() {
 
     root.must(TenancyCommand::DeleteTenant(ACME));
     root.sample(3 * HOUR, 0);
-    // The last day of February 2028.
+    root.sample(9999 * DAY, 0);
+    assert_eq!(root.days(Figure::Read), [5900], "under a false clock");
+    // From February 2027 until the last day of February 2028.
+    for days in (34..=365 + 59).step_by(15) {
+        root.report((8, days), days * DAY, false);
+    }
     root.sample((365 + 59) * DAY, 0);
     let kept = root.january(0).tenants.remove(0);
     assert_eq!((&*kept.name, kept.is_deleted), ("acme", true));
     assert_eq!(root.days(Figure::Read), [5900]);
-    root.sample((365 + 60) * DAY, 0);
+    root.report((9, 1), (365 + 60) * DAY, false);
+    root.sample((365 + 61) * DAY, 0);
     assert_eq!(
-        (root.month_records(), root.january(0).tenants),
-        (vec![], vec![])
+        (root.month_records().len(), root.january(0).tenants),
+        (14, vec![])
     );
+}
+
+#[test]
+fn the_time_before_an_upgrade_is_a_gap_if_there_were_tenants() {
+    let mut root = cluster_at(24);
+    root.run(RootCommand::Finalise { feature_level: 25 });
+    root.sample(DAY, 60);
+    assert_eq!(root.gaps(DAY), [(Uncounted::Storage, WallTime(0), at(DAY))]);
+    assert_eq!(root.january(DAY).sampled, Some((at(DAY), at(DAY))));
 }

@@ -25,6 +25,7 @@ use hedgerow_protocol::{RootOutcome, USAGE_SAMPLE_DISTANCE_MAX, UsageCommand};
 pub(super) use self::last_use::{forget_use, last_uses};
 pub(super) use self::months::remember_tenant;
 pub(super) use self::query::page;
+pub(super) use self::samples::finalise;
 use super::tables::Stop;
 use crate::state::Update;
 

@@ -147,9 +147,27 @@ pub(super) fn former_tenants(view: &dyn View) -> Result<Vec<FormerTenant>, State
     .collect()
 }
 
-/// Deletes the records and the names that are no longer kept.
+/// The months that have records, in order.
+fn recorded(view: &dyn View) -> Result<Vec<u64>, StateError> {
+    let (mut months, mut next) = (Vec::new(), 0);
+    let end = keys::kind(MONTH + 1);
+    while let Some((key, _)) = view.scan(&month_key(next, TenantId(0)), &end, 1)?.pop() {
+        let month = Take::new(&key[1..], "key of a month's usage").u64()?;
+        months.push(month);
+        next = month + 1;
+    }
+    Ok(months)
+}
+
+/// Deletes the records and the names that are no longer kept. A month goes only once enough later
+/// ones have records, so that a clock that is far ahead deletes none.
 pub(super) fn expire(state: &mut dyn Update, now: WallTime) -> Result<(), StateError> {
-    let oldest = now.months().saturating_sub(USAGE_MONTHS_KEPT);
+    let newest = recorded(state)?
+        .into_iter()
+        .rev()
+        .zip(0..=USAGE_MONTHS_KEPT);
+    let kept = newest.map(|(month, _)| month);
+    let oldest = kept.fold(now.months().saturating_sub(USAGE_MONTHS_KEPT), u64::min);
     let (from, to) = (keys::kind(MONTH), month_key(oldest, TenantId(0)));
     for (key, _) in state.scan(&from, &to, EXPIRED_MAX)? {
         state.delete(&key)?;

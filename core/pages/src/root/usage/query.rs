@@ -49,7 +49,7 @@ pub(in crate::root) fn page(view: &dyn View, query: &UsageQuery) -> Result<Usage
     (page.gaps, page.reported) = reports::coverage(view, query.now)?;
     if let Some(samples) = samples::read(view)? {
         page.gaps.extend(samples::gaps(&samples, query.now));
-        page.sampled = Some((samples.first, samples.newest));
+        page.sampled = (samples.first.0 > 0).then_some((samples.first, samples.newest));
     }
     (page.gaps).retain(|gap| gap.from < query.last.end() && gap.to >= query.first.start());
     page.gaps.sort_by_key(|gap| gap.from);

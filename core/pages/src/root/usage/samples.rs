@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use hedgerow_env::{TenantId, WallTime};
 use hedgerow_protocol::{
-    Amounts, Day, USAGE_SAMPLE_DISTANCE_MAX, Uncounted, UsageGap, UsageSamples, encode,
+    Amounts, Day, LEVEL_SAFE_DEFAULTS, USAGE_SAMPLE_DISTANCE_MAX, Uncounted, UsageGap,
+    UsageSamples, encode,
 };
 
 use super::{SAMPLES, months};
+use crate::root::tenancy::all_tenants;
 use crate::root::{keys, tables};
 use crate::state::{StateError, Update, View};
 
@@ -19,6 +21,19 @@ const HOUR_MS: u128 = 3_600_000;
 
 pub(super) fn read(view: &dyn View) -> Result<Option<UsageSamples>, StateError> {
     tables::read(view, &keys::kind(SAMPLES))
+}
+
+/// If there are tenants when counting begins, all time before the first sample is a gap.
+pub(in crate::root) fn finalise(
+    state: &mut dyn Update,
+    from_level: u16,
+    to_level: u16,
+) -> Result<(), StateError> {
+    let begins = from_level < LEVEL_SAFE_DEFAULTS && to_level >= LEVEL_SAFE_DEFAULTS;
+    if begins && !all_tenants(state)?.is_empty() {
+        state.put(&keys::kind(SAMPLES), &encode(&UsageSamples::default()))?;
+    }
+    Ok(())
 }
 
 fn between(earlier: WallTime, later: WallTime) -> Duration {
@@ -66,14 +81,18 @@ pub(super) fn add(
             ..UsageSamples::default()
         },
     };
+    if samples.first == WallTime(0) {
+        samples.first = time;
+    }
     if between(samples.newest, time) <= USAGE_SAMPLE_DISTANCE_MAX {
         months::add_pending(state, None, byte_hours(&samples.held, samples.newest, time))?;
     } else if !samples.held.is_empty() || !held.is_empty() {
         samples.gaps.push((samples.newest, time));
     }
-    samples
-        .gaps
-        .retain(|(_, to)| !months::has_expired(*to, time));
+    samples.gaps.retain_mut(|(from, to)| {
+        *to = time.min(*to);
+        *from < time && !months::has_expired(*to, time)
+    });
     if samples.gaps.len() > GAPS_MAX {
         let (from, _) = samples.gaps.remove(0);
         samples.gaps[0].0 = from;
