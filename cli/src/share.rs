@@ -287,6 +287,9 @@ pub(crate) fn mount_text(details: &DiskDetails) -> String {
     match share.and_then(|share| share.mount_command.clone()) {
         _ if share.is_some_and(|share| share.restoring) => "(it is being restored)".into(),
         Some(command) => command,
+        None if details.tenant.is_some() => {
+            "(no node serves it: resume its tenant, or add [nfs] to one of its proxies)".into()
+        }
         None => "(no node serves it: add [nfs] to a proxy's configuration)".into(),
     }
 }

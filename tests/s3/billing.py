@@ -1,12 +1,11 @@
 """Two tenants run fio and boto3 through three nodes. `cargo xtask e2e billing` runs this file.
 
-The tests run in order, and the last kills a node. Rates are checked from above only, so that a
+The tests run in order, and the last has a node killed. Rates are checked from above only, so that a
 slow machine cannot fail them.
 """
 
 import json
 import os
-import signal
 import subprocess
 import time
 from collections import Counter
@@ -119,7 +118,7 @@ def test_usage_is_what_the_clients_have_counted(keys):
 def test_usage_names_what_a_killed_node_has_not_reported(keys):
     def kill():
         time.sleep(12)
-        os.kill(int(os.environ["NODE_PIDS"].split()[2]), signal.SIGKILL)
+        print("kill node-3", flush=True)
 
     for tenant, by_node, counted, gaps in load(keys, 16, kill):
         assert [(gap["kind"], gap["node"]) for gap in gaps] == [("traffic", "node-3")]

@@ -52,6 +52,7 @@ def test_no_path_leads_to_a_suspended_tenants_data(s3):
     with pytest.raises(swiftclient.ClientException):
         signed_in.get_object("overdue", "k")
     assert hedgerow("bucket", "show", "overdue")["bucket"]["tenant"] == "overdue"
+    assert "suspended" in json.dumps(hedgerow("bucket", "show", "overdue"))
 
     hedgerow("tenant", "resume", "overdue")
     wait_until(lambda: all_answer(200))
@@ -101,3 +102,28 @@ def test_the_access_log_has_each_request_and_no_secret():
     wait_until(lambda: logged("logged")[-1].get("source_object") == name)
     listed = hedgerow("key", "list")["keys"]
     assert next(it for it in listed if it["id"] == key["id"])["last_used_at"]
+
+
+def test_the_audit_log_has_what_clients_do_to_a_bucket():
+    key = new_tenant("audited")
+    own = client(key=key)
+    own.create_bucket(Bucket="audited")
+    own.put_bucket_versioning(Bucket="audited", VersioningConfiguration={"Status": "Suspended"})
+    own.list_objects_v2(Bucket="audited")
+    swift(key).delete_container("audited")
+
+    def actions():
+        entries = hedgerow("audit", "--actor", "key:audited")["entries"]
+        return sorted((it["action"], it["target"]) for it in entries)
+
+    wait_until(lambda: len(actions()) == 3)
+    assert actions() == [(f"bucket.{it}", "audited") for it in ("create", "delete", "set")]
+
+
+def test_swifts_lines_name_the_bucket_of_a_container():
+    key = new_tenant("boxed")
+    swift(key).put_container("My Box")
+    swift(key).put_object("My Box", "k", b"data")
+    buckets = hedgerow("bucket", "list")["buckets"]
+    name = next(it["name"] for it in buckets if it["tenant"] == "boxed")
+    wait_until(lambda: "/v1/AUTH_boxed/My%20Box/k" in [it["path"] for it in logged(name)])

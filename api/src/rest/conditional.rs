@@ -193,7 +193,7 @@ pub(super) fn describe(document: &mut Value) {
     };
     let if_match = header(
         "If-Match",
-        "Only if the object still has this `etag`, one of a list, or with `*` any.",
+        "Only with one of these `etag`s, or `*`.",
     );
     let if_none_match = header(
         "If-None-Match",

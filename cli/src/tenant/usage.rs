@@ -67,11 +67,11 @@ fn coverage(usage: &Usage) -> String {
     let mut text = format!("{} in UTC; storage is in byte-hours", usage.period);
     // Times sort as text, and a period before each of its times.
     if let Some(since) = usage
-        .counted_since
+        .storage_counted_since
         .as_ref()
         .filter(|it| **it > usage.period)
     {
-        text += &format!("; counting began at {}", render::time(since));
+        text += &format!("; it was first measured at {}", render::time(since));
     }
     if !usage.is_final {
         let storage = usage.storage_counted_until.as_deref();

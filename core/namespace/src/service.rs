@@ -1,5 +1,6 @@
 //! [`ObjectService`]: what an [`crate::ObjectStore`] needs of the node that it runs in.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,7 +8,7 @@ use hedgerow_env::{BoxFuture, KeyError, Secret, TenantId, WallTime};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AccountRecord, Amounts, BucketEntry, ClassRecord,
     DestinationView, IoKind, NewBucket, ObjectAction, ObjectError, ObjectReply, Principal,
-    RequestTrace, swift_containers,
+    RequestFacts, RequestTrace, swift_containers,
 };
 
 type Answer<T> = BoxFuture<'static, Result<T, ObjectError>>;
@@ -96,6 +97,9 @@ pub trait ObjectService: Send + Sync {
 
     /// Notes that a request was authenticated with the access key of this id.
     fn note_key_use(&self, _id: &str) {}
+
+    /// Puts a client's change of a bucket into the audit log: its operation, from an address.
+    fn audit_change(&self, _facts: &RequestFacts, _change: (&'static str, IpAddr)) {}
 
     /// Adds a client's traffic to the usage of `tenant`.
     fn count_usage(&self, _tenant: TenantId, _amounts: Amounts) {}

@@ -56,7 +56,7 @@ struct Line<'a> {
     source_bucket: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     source_object: Option<&'a str>,
-    /// Of a request that was refused before its names were read.
+    /// Of a request without a bucket, and of Swift, whose containers have other names.
     #[serde(skip_serializing_if = "Option::is_none")]
     path: Option<&'a str>,
     owner: Option<&'a str>,
@@ -109,7 +109,7 @@ impl AccessLog {
             object: facts.object.as_deref(),
             source_bucket: facts.source.as_ref().map(|(bucket, _)| &**bucket),
             source_object: facts.source.as_ref().map(|(_, object)| &**object),
-            path: facts.bucket.is_none().then(|| served.uri.path()),
+            path: (facts.bucket.is_none() || protocol == "swift").then(|| served.uri.path()),
             owner: facts.owner.as_deref(),
             status: served.status.map(|status| status.as_u16()),
             error: facts.error.as_deref(),

@@ -44,6 +44,25 @@ fn kind_of(operation: &str) -> Figure {
 }
 
 impl Served {
+    /// Its operation and its client's address, if it has deleted a bucket or changed its settings.
+    /// A creation is audited by itself, and clients repeat `PutContainer` before each upload.
+    #[must_use]
+    pub fn bucket_change(&self) -> Option<(&'static str, IpAddr)> {
+        const OTHERS: [&str; 5] = [
+            "CreateBucket",
+            "PutContainer",
+            "PostObject",
+            "DeleteObjects",
+            "BulkDelete",
+        ];
+        let is_change = self.facts.object.is_none()
+            && self.facts.bucket.is_some()
+            && !self.method.is_safe()
+            && self.status.is_some_and(|status| status.is_success())
+            && !OTHERS.contains(&self.operation.0);
+        is_change.then(|| (self.operation.0, self.address.to_canonical()))
+    }
+
     /// What it adds to the usage of [`RequestFacts::payer`]. Only the contents of objects count as
     /// bytes. An error counts only if it answers a permitted question, so that no stranger and no
     /// failure of the cluster raises a bill.

@@ -100,6 +100,9 @@ impl Handler for Gateway {
 
     fn served(&self, request: &Served) {
         self.store.note_served(&request.facts, request.amounts());
+        if let Some(change) = request.bucket_change() {
+            self.store.service().audit_change(&request.facts, change);
+        }
     }
 
     fn working_bytes(&self, request: &hyper::Request<Body>, body_bytes: u64) -> u64 {

@@ -53,6 +53,9 @@ impl Handler for Gateway {
 
     fn served(&self, request: &Served) {
         self.store.note_served(&request.facts, request.amounts());
+        if let Some(change) = request.bucket_change() {
+            self.store.service().audit_change(&request.facts, change);
+        }
     }
 
     fn handle(

@@ -42,6 +42,23 @@ pub(crate) struct Session {
     caller: Arc<Caller>,
 }
 
+/// Makes the access log name the `bucket` of a `container`, as S3 and the audit log do.
+fn note_bucket(scope: &hedgerow_protocol::RequestScope, container: &str, bucket: &str) {
+    if container != bucket {
+        scope.notes.note(|facts| {
+            let source = facts.source.as_mut().map(|(name, _)| name);
+            for name in facts
+                .bucket
+                .iter_mut()
+                .chain(source)
+                .filter(|name| *name == container)
+            {
+                bucket.clone_into(name);
+            }
+        });
+    }
+}
+
 impl Session {
     pub(crate) fn new(gateway: Arc<Gateway>, request: Arc<Request>, caller: Caller) -> Self {
         Self {
@@ -102,6 +119,9 @@ impl Session {
         }
         let (names, scope) = (&self.gateway.names, &self.request.scope);
         let bucket = names.bucket_within(tenant.id, name, scope).await?;
+        if let Some(bucket) = &bucket {
+            note_bucket(scope, name, &bucket.entry().disk.record.name);
+        }
         let is_listed = |bucket: &Bucket| self.is_listed(tenant, bucket, access);
         if !is_granted && !bucket.as_ref().is_some_and(is_listed) {
             return Err(self.denial());

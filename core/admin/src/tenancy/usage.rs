@@ -117,8 +117,8 @@ pub struct Usage {
     pub tenants: Vec<TenantUsage>,
     /// The times in which any tenant may have used more than was counted. Empty if there are none.
     pub gaps: Vec<Gap>,
-    /// When the cluster began to count; `null` until a minute after it has its first tenant.
-    pub counted_since: Option<String>,
+    /// Byte-hours are counted from this time; `null` until a minute after the first tenant is created.
+    pub storage_counted_since: Option<String>,
     /// Byte-hours are counted up to this time.
     pub storage_counted_until: Option<String>,
     /// Bytes and requests are counted at least up to this time, but for the gaps.
@@ -316,7 +316,7 @@ impl Usage {
             period: period.to_string(),
             tenants,
             gaps,
-            counted_since: since.map(|time| time.to_string()),
+            storage_counted_since: since.map(|time| time.to_string()),
             storage_counted_until: sampled.map(|time| time.to_string()),
             traffic_counted_until: page.reported.to_string(),
             is_final: counted_until >= period.last.end(),

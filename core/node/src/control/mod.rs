@@ -50,6 +50,14 @@ pub(crate) trait ControlPlane: Send + Sync {
     /// Notes that a request was authenticated with the access key of this id.
     fn note_key_use(&self, id: &str);
 
+    /// Records in the background that an S3 or Swift client has deleted or changed a bucket, with
+    /// this operation and from this address.
+    fn audit_bucket_change(
+        &self,
+        facts: hedgerow_protocol::RequestFacts,
+        change: (&'static str, std::net::IpAddr),
+    );
+
     /// The tenants that this node serves.
     fn tenants(&self) -> &hedgerow_proxy::Tenants;
 

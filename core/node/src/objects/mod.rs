@@ -265,6 +265,16 @@ impl ObjectService for Service {
         }
     }
 
+    fn audit_change(
+        &self,
+        facts: &hedgerow_protocol::RequestFacts,
+        change: (&'static str, std::net::IpAddr),
+    ) {
+        if let Some(control) = self.catalog.present_control() {
+            control.audit_bucket_change(facts.clone(), change);
+        }
+    }
+
     fn count_usage(&self, tenant: TenantId, amounts: Amounts) {
         if tenant != TenantId(0)
             && !amounts.is_zero()

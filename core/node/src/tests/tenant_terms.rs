@@ -94,8 +94,8 @@ async fn a_confined_tenant_gets_only_its_classes() {
     for wish in [
         json!({"class": "gold"}),
         json!({"class": null}),
-        json!({"replication_factor": 1}),
-        json!({"class": "silver", "replication_factor": 1}),
+        json!({"replication_factor": 2}),
+        json!({"class": "silver", "replication_factor": 2}),
     ] {
         let changed = change(&client, "plain", wish.clone()).await;
         assert_eq!(code(changed), ErrorCode::Forbidden, "{wish}");
@@ -104,12 +104,12 @@ async fn a_confined_tenant_gets_only_its_classes() {
             assert_eq!(code(created), ErrorCode::Forbidden, "{wish}");
         }
     }
-    let fewer = PolicyChange {
-        replication_factor: Some(1),
+    let more = PolicyChange {
+        replication_factor: Some(2),
         ..PolicyChange::default()
     };
     assert_eq!(
-        code(client.set_policy(&plain, fewer).await),
+        code(client.set_policy(&plain, more).await),
         ErrorCode::Forbidden
     );
     let clone = client.clone_disk("before", form(json!({"name": "copy"})), None);

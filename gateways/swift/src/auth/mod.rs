@@ -54,6 +54,7 @@ pub(crate) enum Level {
 pub(crate) enum Identity {
     Key {
         id: String,
+        name: String,
         /// Its tenant is younger than every ACL that names tenants without their ids.
         is_tenant_granted_by_id: bool,
     },
@@ -123,7 +124,7 @@ impl User {
     pub(crate) fn principal(&self, tenant: &Tenant, client: Client) -> Principal {
         Principal {
             name: match &self.identity {
-                Identity::Key { id, .. } => format!("key:{id}"),
+                Identity::Key { name, .. } => format!("key:{name}"),
                 Identity::Keystone { user, .. } => format!("keystone:{user}"),
             },
             role: if tenant.name == NO_TENANT {

@@ -92,6 +92,7 @@ pub(super) async fn user(
     Ok(Some(User {
         identity: Identity::Key {
             id: key.id.clone(),
+            name: key.name.clone(),
             is_tenant_granted_by_id: key.is_tenant_granted_by_id(),
         },
         tenant: tenant_of(key),

@@ -6,6 +6,7 @@ pub(super) mod failover;
 mod site;
 
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
@@ -26,18 +27,24 @@ pub(super) fn tell(folder: &Path) -> anyhow::Result<String> {
         || dev::check(folder, &python),
     )?;
     let mut site = step("start three nodes", || Site::start(folder))?;
-    let toured = step("boto3", || boto3(&site, &python, "tests/s3"))?;
+    let toured = step("boto3", || boto3(&site, &python))?;
     let files = sync(&site, &python)?;
     step("stop", || site.cluster.stop())?;
     Ok(format!("boto3: {toured}; {files} files synced both ways"))
 }
 
-/// Runs the `tests` at a path of the repository, and returns pytest's summary.
-fn boto3(site: &Site, python: &Path, tests: &str) -> anyhow::Result<String> {
+/// pytest, on the `tests` at a path of the repository.
+fn pytest(site: &Site, python: &Path, tests: &str) -> anyhow::Result<Command> {
     let mut pytest = site.cluster.s3_client(python)?;
     pytest.args(["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]);
     pytest.arg(repository::root().join(tests));
-    let output = expected(pytest.envs(site.description()?))?;
+    pytest.envs(site.description()?);
+    Ok(pytest)
+}
+
+/// Returns pytest's summary.
+fn boto3(site: &Site, python: &Path) -> anyhow::Result<String> {
+    let output = expected(&mut pytest(site, python, "tests/s3")?)?;
     let summary = output.lines().rfind(|line| line.contains(" passed"));
     Ok(summary.with_context(|| output.clone())?.to_owned())
 }

@@ -265,6 +265,23 @@ impl Access {
         self.audit_outcome(entry, &Ok(AdminReply::Done)).await;
     }
 
+    /// Records that an S3 or Swift client has deleted or changed the bucket of `owner`.
+    pub(in crate::admin) async fn audit_bucket_change(
+        &self,
+        principal: &Principal,
+        (bucket, owner): (&str, TenantId),
+        operation: &str,
+    ) {
+        let action = match operation {
+            "DeleteBucket" | "DeleteContainer" => "bucket.delete",
+            _ => "bucket.set",
+        };
+        let description = Description::named(action, bucket).with("operation", operation);
+        let mut entry = self.audit_entry(principal, description, bucket);
+        entry.show_to(&Owners::sole(owner, bucket));
+        self.audit_outcome(entry, &Ok(AdminReply::Done)).await;
+    }
+
     fn store_in_background(&self, record: AuditRecord) {
         let (env, groups) = (self.env.clone(), self.groups.clone());
         self.env.spawn("audit-outcome", async move {

@@ -12,7 +12,7 @@ use hedgerow_protocol::{
 
 use super::{Buckets, settings};
 use crate::admin::cluster::{check_expected, name_of};
-use crate::admin::disks::erasure_warning;
+use crate::admin::disks::{SUSPENDED_WARNING, erasure_warning};
 use crate::admin::guards::HOLDER_TIMEOUT;
 use crate::control::AdminError;
 
@@ -64,6 +64,8 @@ impl Buckets {
             .first();
         let topology = self.cluster.known_topology().await;
         warnings.extend(erasure_warning(&entry.disk, &topology));
+        let is_suspended = entry.disk.owner_terms().is_suspended;
+        warnings.extend(is_suspended.then(|| SUSPENDED_WARNING.into()));
         let (view, mut extensions) = (self.groups.directory().view(), Extensions::default());
         if let Some(condition) = self
             .surveyor

@@ -40,6 +40,7 @@ use hedgerow_proxy::Volumes;
 pub(super) use self::buckets::{check_chosen_name, check_no_access_rules};
 pub(super) use self::create::Creation;
 pub(super) use self::erasure::erasure_warning;
+pub(super) use self::policy::SUSPENDED_WARNING;
 use self::resize::Clearing;
 pub(super) use self::shares::make_share;
 use crate::admin::access::Access;

@@ -20,7 +20,7 @@ use crate::admin::lookup::refuse_new_mark;
 use crate::admin::nodes::stop_warning;
 use crate::control::AdminError;
 
-const SUSPENDED_WARNING: &str =
+pub(in crate::admin) const SUSPENDED_WARNING: &str =
     "its tenant is suspended, so no client reaches it (CLI: `hedgerow tenant resume`)";
 
 impl Disks {

@@ -1,12 +1,14 @@
 //! Implements [`ControlPlane`] by delegating to the layers of [`AdminService`].
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use hedgerow_env::{BoxFuture, TenantId, VirtualDiskId, WallTime};
 use hedgerow_protocol::{
     AccessKeyRecord, AccessKeyView, AccountRecord, AdminReply, AdminRequest, BucketPage,
-    BucketQuery, ClassRecord, DestinationRecord, HealthReport, Principal, RecordTable, RootCommand,
-    RootOutcome, SavingsReport, ShareQuery, ShareStatus, UsagePage, UsageQuery,
+    BucketQuery, ClassRecord, DestinationRecord, HealthReport, Principal, RecordTable,
+    RequestFacts, Role, RootCommand, RootOutcome, SavingsReport, ShareQuery, ShareStatus,
+    UsagePage, UsageQuery,
 };
 
 use super::AdminService;
@@ -31,6 +33,34 @@ impl ControlPlane for AdminService {
 
     fn note_key_use(&self, id: &str) {
         self.access.note_use(RecordTable::ACCESS_KEYS, id);
+    }
+
+    fn audit_bucket_change(
+        &self,
+        facts: RequestFacts,
+        (operation, address): (&'static str, IpAddr),
+    ) {
+        let (access, buckets) = (Arc::clone(&self.access), Arc::clone(&self.buckets));
+        self.env.spawn("audit-bucket", async move {
+            let key = match &facts.key {
+                Some(id) => buckets.access_key(id).await.ok().flatten(),
+                None => None,
+            };
+            let (name, tenant) = match (key, &facts.key, &facts.user) {
+                (Some(key), ..) => (format!("key:{}", key.view.name), key.view.tenant),
+                (_, Some(id), _) => (format!("key:{id}"), facts.payer),
+                (_, _, Some(user)) => (format!("keystone:{user}"), facts.payer),
+                _ => ("anonymous".into(), facts.payer),
+            };
+            let role = match tenant {
+                TenantId(0) => Role::Operator,
+                tenant => Role::Tenant(tenant),
+            };
+            let source = address.to_string();
+            let bucket = (facts.bucket.as_deref().unwrap_or_default(), facts.payer);
+            (access.audit_bucket_change(&Principal { name, role, source }, bucket, operation))
+                .await;
+        });
     }
 
     fn tenants(&self) -> &hedgerow_proxy::Tenants {

@@ -61,6 +61,11 @@ impl Tenancy {
         edit: &ClassEdit,
     ) -> Result<ClassRecord, AdminError> {
         services::check_fields(&edit.extensions)?;
+        if name == "any" {
+            return Err(AdminError::invalid(
+                "`any` stands for every class: choose another name",
+            ));
+        }
         let class = edit.applied_to(ClassRecord {
             name: name.to_owned(),
             nonce,
