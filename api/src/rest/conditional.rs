@@ -191,10 +191,7 @@ pub(super) fn describe(document: &mut Value) {
         let schema = json!({ "type": "string" });
         json!({ "name": name, "in": "header", "description": description, "schema": schema })
     };
-    let if_match = header(
-        "If-Match",
-        "Only with one of these `etag`s, or `*`.",
-    );
+    let if_match = header("If-Match", "Only with one of these `etag`s, or `*`.");
     let if_none_match = header(
         "If-None-Match",
         "With `*`, only if there is no such object.",

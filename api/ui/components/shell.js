@@ -34,6 +34,13 @@ const ALERTS_POLL_MS = 15_000;
 
 const isAllowed = (/** @type {Section} */ { needs }) => needs === undefined || may(needs);
 
+const SECTIONS = Object.values(NAVIGATION).flat();
+
+/** @param {Section} [section] */
+function parentOf(section) {
+  return SECTIONS.find((other) => other.id === section?.below && isAllowed(other));
+}
+
 /** @param {{ identity: Api.Identity }} props */
 export function Shell({ identity }) {
   const { section, item } = useStore(route);
@@ -62,9 +69,7 @@ function CurrentPage({ section, item }) {
       <${Card}><${Failure} error=${error} onRetry=${reset} /><//>
     <//>`;
   }
-  const found = Object.values(NAVIGATION)
-    .flat()
-    .find(({ id }) => id === section);
+  const found = SECTIONS.find(({ id }) => id === section);
   const page = found && isAllowed(found) && (item === undefined ? found.page : found.detail);
   if (page) return html`<${page} item=${item} />`;
   const home = html`<a class="button" href=${link("")}>Go to the dashboard</a>`;
@@ -82,12 +87,13 @@ function Sidebar({ identity, section, onSkip }) {
   const [open, setOpen] = useState(false);
   const close = () => setOpen(false);
   const onKeyDown = (/** @type {KeyboardEvent} */ { key }) => key === "Escape" && close();
+  const current = parentOf(SECTIONS.find(({ id }) => id === section))?.id ?? section;
   const entry = (/** @type {Section} */ { id, label, icon }) =>
-    html`<a key=${id} href=${link(id)} aria-current=${id === section ? "page" : undefined}>
+    html`<a key=${id} href=${link(id)} aria-current=${id === current ? "page" : undefined}>
       <${Icon} name=${icon} />${label}${id === "alerts" && html`<${AlertCount} />`}
     </a>`;
   const groups = Object.entries(NAVIGATION).map(([title, sections]) => {
-    const entries = sections.filter(isAllowed).map(entry);
+    const entries = sections.filter((it) => isAllowed(it) && !parentOf(it)).map(entry);
     return [title && entries.length > 0 && html`<div class="nav-group">${title}</div>`, entries];
   });
   return html`<header class="sidebar ${open ? "open" : ""}" onKeyDown=${onKeyDown}>

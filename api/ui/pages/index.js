@@ -36,6 +36,7 @@ import { Usage } from "./usage.js";
  * @property {() => View} page
  * @property {(props: { item: string }) => View} [detail] the page of one item
  * @property {import("../lib/session.js").Right} [needs]
+ * @property {string} [below] the section that links to it, and stands for it if the user has that
  */
 
 /** @type {Record<string, Section[]>} The sections of each group. */
@@ -69,7 +70,7 @@ export const NAVIGATION = {
   ],
   Administration: [
     { id: "tenants", label: "Tenants", icon: "tenant", page: Tenants, needs: "view" },
-    { id: "usage", label: "Usage", icon: "clock", page: Usage },
+    { id: "usage", label: "Usage", icon: "clock", page: Usage, below: "tenants" },
     { id: "tokens", label: "Tokens", icon: "key", page: Tokens, needs: "administer" },
     { id: "credentials", label: "Credentials", icon: "file", page: Credentials, needs: "operate" },
     { id: "kms", label: "Key service", icon: "lock", page: KeyService, needs: "administer" },

@@ -31,9 +31,8 @@ function quota({ name, provisioned_bytes: used, quota_bytes: limit }) {
 
 /** @param {Api.Tenant} tenant */
 function snapshots({ snapshot_bytes: counted, refused_schedules: refused }) {
-  if (counted == null) return html`<span class="muted">Not counted</span>`;
-  const problem = refused.length > 0 ? `No room for the schedule of ${refused.join(", ")}` : "";
-  return twoLines(bytes(counted), problem);
+  const problem = refused.length > 0 ? `. No room for the schedule of ${refused.join(", ")}` : "";
+  return counted != null && `${bytes(counted)} for snapshots${problem}`;
 }
 
 /** @param {{ tenant: Api.Tenant }} props */
@@ -111,7 +110,11 @@ export function Tenants() {
     const all = rates?.tenants.find((busy) => busy.name === name)?.rates.all;
     const quiet = rates && rates.tenants.length < BUSIEST_TENANTS ? "Idle" : UNKNOWN;
     const now = all ? `${rate(all.iops)} IOPS · ${throughput(all.bytes_per_second)}` : quiet;
-    return twoLines(now, `Limit: ${qosSummary(qos)}`);
+    const isLimited = Boolean(qos.max_iops ?? qos.max_bytes_per_second);
+    return twoLines(
+      html`<span class="nowrap">${now}</span>`,
+      isLimited ? `Limit: ${qosSummary(qos)}` : "No limit",
+    );
   };
   const list = (/** @type {List<Api.Tenant>} */ { items }) =>
     items.length === 0
@@ -126,13 +129,12 @@ export function Tenants() {
             kind: "double",
             cell: ({ proxies }) => proxies.join(", ") || "Shared",
           },
-          { title: "Provisioned", kind: "wide", cell: quota },
-          { title: "Snapshots", kind: "minor", cell: snapshots },
+          { title: "Provisioned", kind: "wide", cell: (it) => twoLines(quota(it), snapshots(it)) },
           { title: "Load", kind: "wide", cell: load },
           may("administer") && { title: "Actions", kind: "actions", cell: actions },
         ]);
   return html`<${Page} title="Tenants" summary="A tenant owns disks, and sees only its own."
-    actions=${add}>
+    actions=${html`<a class="button" href=${link("usage")}>Usage</a>${add}`}>
     <${Card}><${Loaded} resource=${tenants}>${list}<//>${tenants.pager}<//>
   <//>`;
 }

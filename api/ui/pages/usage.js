@@ -136,8 +136,11 @@ export function Usage() {
   const actions = html`<${Button} icon="drain" onClick=${() => download(period, tenant)}>
     Download CSV
   <//>`;
+  const parent = tenant
+    ? { href: link("usage"), label: "Usage of all tenants" }
+    : { href: link("tenants"), label: "Tenants" };
   return html`<${Page} title="Usage" actions=${actions}
-    parent=${tenant && !own ? { href: link("usage"), label: "All tenants" } : undefined}
+    parent=${own ? undefined : parent}
     summary="Storage is in byte-hours: 1 GiB for one day is 24 GiB·h. Days are in UTC.">
     <div class="periods">
       <${SelectField} label="Month" options=${options} value=${month.field.value || period}

@@ -121,9 +121,13 @@ async fn a_confined_tenant_gets_only_its_classes() {
     change(&client, "plain", json!({"class": "silver"}))
         .await
         .unwrap();
-    change(&n1.admin(), "plain", json!({"class": "gold"}))
-        .await
-        .unwrap();
+    change(
+        &n1.admin(),
+        "plain",
+        json!({"class": "bronze", "replication_factor": 2}),
+    )
+    .await
+    .unwrap();
 }
 
 #[tokio::test(start_paused = true)]
