@@ -1,7 +1,7 @@
 //! Name reconciliation: asks the shards what became of the blobs that a store holds.
 //!
 //! A blob whose write was given up may never be named by its shard's feed. A slow sweep finds it:
-//! over all names once after a start or when a feed has overflowed, and else over the new ones
+//! over all names once after a restart or when a feed has overflowed, and else over the new ones
 //! (`unswept`). It also learns anew which grains are dead, since a crash loses the latest trims.
 //!
 //! Invariants: a sweep proposes, the shard decides: only what it calls collected is deleted; what
@@ -19,8 +19,8 @@ use hedgerow_protocol::{NAMES_MAX, NameState, ShardReply, ShardRequest};
 use crate::context::Context;
 use crate::local::LocalStore;
 
-/// From the start until a store first learns of trims, at most.
-const FIRST_PAUSE: Duration = Duration::from_secs(20);
+/// The longest pause before a sweep that is owed: after a restart, or after an unanswered question.
+const OWED_PAUSE: Duration = Duration::from_secs(20);
 
 /// The fewest names that a sweep lists at once.
 const PAGE_MIN: usize = 64;
@@ -60,20 +60,25 @@ pub(crate) fn same_container(names: &[BlobName]) -> &[BlobName] {
 /// Sweeps over one store again and again, for as long as the task lives.
 pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
     let interval = context.config.sweep_interval;
-    let (mut pause, mut frees) = (interval.min(FIRST_PAUSE), interval <= FIRST_PAUSE);
-    let mut is_all_due = true;
+    // A restart forgets the unswept names, and any sweep that a full listing has asked for.
+    let mut is_all_due = local.store().usage().blobs > 0;
+    let mut is_owed = is_all_due;
     loop {
+        let pause = if is_owed {
+            interval.min(OWED_PAUSE)
+        } else {
+            interval
+        };
         let wanted = std::pin::pin!(local.sweep_wanted());
         let is_wanted = matches!(
             select(wanted, context.env.sleep(pause)).await,
             Either::Left(_)
         );
-        frees |= is_wanted;
         let mut sweep = Sweep {
             context: &context,
             local: &local,
-            frees,
             freed: 0,
+            is_unanswered: false,
         };
         if is_all_due || is_wanted {
             is_all_due = !sweep.all().await;
@@ -84,8 +89,7 @@ pub(crate) async fn run(context: Arc<Context>, local: Arc<LocalStore>) {
             let text = format!("{}: a sweep freed {} blobs", local.id(), sweep.freed);
             event!(context.env, Info, "hblock", "{text}");
         }
-        pause = if frees { interval } else { interval - pause };
-        frees = true;
+        is_owed = is_all_due || sweep.is_unanswered;
     }
 }
 
@@ -111,18 +115,16 @@ pub(crate) async fn learn_trims(context: &Context, local: &LocalStore, names: &[
 struct Sweep<'a> {
     context: &'a Context,
     local: &'a LocalStore,
-    /// Else it only learns of trims.
-    frees: bool,
     freed: usize,
+    /// A shard did not answer for some names.
+    is_unanswered: bool,
 }
 
 impl Sweep<'_> {
     /// Returns whether every name was settled, or left to the next sweep.
     async fn all(&mut self) -> bool {
-        if self.frees {
-            drop(self.local.take_unswept());
-        }
-        self.range(None, None).await && self.frees
+        drop(self.local.take_unswept());
+        self.range(None, None).await
     }
 
     async fn unswept(&mut self) {
@@ -155,11 +157,11 @@ impl Sweep<'_> {
             after = Some(*end);
             // Only one container's names are used, and a thin disk has few in each.
             page = (4 * asked.len()).max(PAGE_MIN);
-            if self.frees {
-                match context.name_states(local.id(), asked).await {
-                    Some(states) => self.freed += settle(local, asked, &states).await,
-                    None => local.sweep_again(asked.iter().copied()),
-                }
+            if let Some(states) = context.name_states(local.id(), asked).await {
+                self.freed += settle(local, asked, &states).await;
+            } else {
+                local.sweep_again(asked.iter().copied());
+                self.is_unanswered = true;
             }
             learn_trims(context, local, asked).await;
             context.env.sleep(context.config.sweep_pause).await;

@@ -753,3 +753,22 @@ async fn a_far_site_delays_no_write_even_when_its_backlog_is_full() {
     let took = cluster.env.now().since(begun);
     assert!(took < far, "all of them took {took:?}");
 }
+
+/// The crash may have ended a sweep that a full listing had asked for.
+#[tokio::test(start_paused = true)]
+async fn a_restarted_store_frees_what_was_collected_as_soon_as_its_shard_answers() {
+    let cluster = Cluster::start(1).await;
+    for (sequence, state) in [(1, NameState::Live), (2, NameState::Collected)] {
+        let reply = cluster.offer(1, blob(sequence, 1), 1, 1).await;
+        assert_eq!(reply, HBlockReply::Stored);
+        cluster.shard.set_state(name(sequence), state);
+    }
+    cluster.stop_node(StoreId(1)).await;
+    cluster.shard.set_silent(true);
+    cluster.start_node(StoreId(1)).await;
+    cluster.sleep(60_000).await;
+    assert_eq!(cluster.store(1).held().len(), 2, "the shard is silent");
+    cluster.shard.set_silent(false);
+    cluster.sleep(60_000).await;
+    assert_eq!(cluster.store(1).held(), [name(1)]);
+}

@@ -1,6 +1,6 @@
 //! Oracle `audit`: every answered change has exactly one entry, with its actor and its outcome.
 //!
-//! A node waits a second for the root to store an outcome, and then answers anyway. So the entry of
+//! A node waits up to a second for the root to store an outcome, and then answers anyway. So the entry of
 //! a slow request may stay pending, and a slow forbidden one, which has no intent, may have none.
 
 use std::collections::BTreeMap;
@@ -13,8 +13,9 @@ use hedgerow_protocol::{
 
 use super::caller::{Answer, Caller};
 
-/// A request that was answered sooner did not wait out that second, even by a fast clock.
-const PROMPT: Duration = Duration::from_millis(800);
+/// A request that was answered sooner did not wait out that time. The client of a group gives up
+/// when its next pause, of at most 400 ms, would pass the deadline, and the node's clock may be fast.
+const PROMPT: Duration = Duration::from_millis(500);
 
 /// A change, and what its requester was told.
 #[derive(Debug, Clone)]
