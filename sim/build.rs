@@ -5,8 +5,9 @@ use std::process::Command;
 
 /// Whose sources are in a simulator; any change of them may make it another than the commit's, or
 /// the commit's again.
-const SOURCES: [&str; 8] = [
+const SOURCES: [&str; 9] = [
     "src",
+    "cli",
     "build.rs",
     "../core",
     "../disk",

@@ -8,9 +8,11 @@
 use std::time::Duration;
 
 use hedgerow_jepsen::run::workload::WorkloadPlan;
-use hedgerow_jepsen::run::{DamageKind, Fault, Link, LinkRules as Rules, TestPlan, TimedFault};
+use hedgerow_jepsen::run::{
+    DamageKind, Fault, Link, LinkRules as Rules, NodeNames, TestPlan, TimedFault,
+};
 
-use crate::scenario::{Plan, Release};
+use crate::plan::{Plan, Release};
 use crate::world::{
     Crash, DiskFaults, FaultAction, LinkRules, LinkState, NodeIndex, TimedFault as Strike,
 };
@@ -22,7 +24,7 @@ const HOT_BLOCKS: u64 = 32;
 #[must_use]
 pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     let mut left_out = Vec::new();
-    let mut plan = Plan::draw(test.seed);
+    let mut plan = crate::run::draw(test.seed);
     if std::mem::take(&mut plan.large_io) {
         // The test chooses the workload, and its usual journals could not hold large blobs.
         plan.hot_blocks = HOT_BLOCKS;
@@ -65,7 +67,7 @@ pub fn plan_of(test: &TestPlan) -> (Plan, Vec<String>) {
     plan.restoration.take_if(|one| one.node.0 >= test.nodes);
     for timed in &test.faults {
         if matches!(timed.fault, Fault::Join { .. } | Fault::Drain { .. }) {
-            left_out.push(timed.fault.text());
+            left_out.push(timed.fault.text(&NodeNames::default()));
         }
         carry(timed, &mut plan.faults);
     }
@@ -242,7 +244,9 @@ mod tests {
         let workload = WorkloadPlan::Block(block);
         let test = TestPlan::draw(9, (5, 300), workload, clients, (&kinds, LEAST_CUT_MS)).unwrap();
         let mut of_large_seed = test.clone();
-        of_large_seed.seed = (0..100).find(|seed| Plan::draw(*seed).large_io).unwrap();
+        of_large_seed.seed = (0..100)
+            .find(|seed| crate::run::draw(*seed).large_io)
+            .unwrap();
         assert!(!plan_of(&of_large_seed).0.large_io);
         let (plan, left_out) = plan_of(&test);
         assert_eq!((plan.nodes, plan.safety.as_secs()), (5, 300));
@@ -252,7 +256,7 @@ mod tests {
             .faults
             .iter()
             .filter(needs_operator)
-            .map(|timed| timed.fault.text())
+            .map(|timed| timed.fault.text(&NodeNames::default()))
             .collect();
         assert!(!operators.is_empty(), "the draw has some");
         assert_eq!(left_out, operators, "a scenario has no operator");

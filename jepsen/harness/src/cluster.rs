@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use hedgerow_env::{Env, event};
 use hedgerow_jepsen::run::fault_proxy::{FaultProxy, LinkCounters, Links};
-use hedgerow_jepsen::run::{Fault, Incident, Link, LinkRules, Struck, apart};
+use hedgerow_jepsen::run::{Fault, Incident, Link, LinkRules, NodeNames, Struck, apart};
 
 use crate::namespaces::Namespaces;
 use crate::node_process::{Ended, NodeProcess, Start};
@@ -269,7 +269,7 @@ impl Cluster {
             }
             Fault::Pause { nodes } => self.resume(nodes).await,
             Fault::Partition { .. } | Fault::Links { .. } => self.end_links(fault),
-            other => bail!("it never began: {}", other.text()),
+            other => bail!("it never began: {}", other.text(&NodeNames::default())),
         }
     }
 

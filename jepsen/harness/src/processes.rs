@@ -15,8 +15,8 @@ use anyhow::{Context as _, bail};
 use hedgerow_env::{BoxFuture, Env};
 use hedgerow_jepsen::run::workload::WorkloadPlan;
 use hedgerow_jepsen::run::{
-    Client, Fault, Incident, ScanSettings, Struck, Target, TargetError, TestPlan, data_centre_of,
-    node_name,
+    Client, Fault, Incident, NodeNames, ScanSettings, Struck, Target, TargetError, TestPlan,
+    data_centre_of, node_name,
 };
 use hedgerow_jepsen_clients::{Clients, Ends, Operator, Services, ShareClients, await_cluster};
 use hedgerow_net::{Rpc, admin};
@@ -326,7 +326,10 @@ impl Processes {
                 let set = self.ready().operator.set_draining(&name, true);
                 set.await.map_err(anyhow::Error::msg)
             }
-            other => bail!("processes cannot do this: {}", other.text()),
+            other => bail!(
+                "processes cannot do this: {}",
+                other.text(&NodeNames::default())
+            ),
         }
     }
 

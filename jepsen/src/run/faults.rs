@@ -145,7 +145,7 @@ impl Fault {
 
     /// The names of the nodes that it strikes, for reports. Those of a partition are the nodes that
     /// lose the most peers. Faulty links strike the one node that they all touch, if there is one.
-    pub(super) fn victims(&self) -> Vec<String> {
+    pub(super) fn victims(&self, names: &NodeNames) -> Vec<String> {
         let mut nodes = self.nodes();
         match self {
             Self::Partition { groups, .. } => {
@@ -165,7 +165,7 @@ impl Fault {
             }
             _ => {}
         }
-        nodes.into_iter().map(node_name).collect()
+        nodes.into_iter().map(|node| names.of(node)).collect()
     }
 
     /// The same with two nodes in each other's places, if it strikes processes or links.
@@ -222,7 +222,8 @@ impl Fault {
 
     /// One line for people.
     #[must_use]
-    pub fn text(&self) -> String {
+    pub fn text(&self, called: &NodeNames) -> String {
+        let names = |nodes: &[u16]| called.list(nodes);
         match self {
             Self::Kill { nodes } => format!("kill -9 {}", names(nodes)),
             Self::Restart { node } => format!("stop and start {}", names(&[*node])),
@@ -234,7 +235,7 @@ impl Fault {
             Self::Links { shape, links, .. } => {
                 let ends: Vec<String> = links
                     .iter()
-                    .map(|link| format!("{}>{}", link.from + 1, link.to + 1))
+                    .map(|link| format!("{}>{}", called.short(link.from), called.short(link.to)))
                     .collect();
                 format!("{shape}: {}", ends.join(" "))
             }
@@ -283,9 +284,27 @@ pub fn node_name(node: u16) -> String {
     format!("node-{}", node + 1)
 }
 
-fn names(nodes: &[u16]) -> String {
-    let names: Vec<String> = nodes.iter().map(|node| node_name(*node)).collect();
-    names.join(" ")
+/// What reports call the nodes: a running cluster's own names, or else [`node_name`].
+#[derive(Clone, Debug, Default)]
+pub struct NodeNames(pub Vec<String>);
+
+impl NodeNames {
+    /// The name of one node.
+    #[must_use]
+    pub fn of(&self, node: u16) -> String {
+        let own = self.0.get(usize::from(node)).cloned();
+        own.unwrap_or_else(|| node_name(node))
+    }
+
+    /// Its own name, or else its number.
+    fn short(&self, node: u16) -> String {
+        let own = self.0.get(usize::from(node)).cloned();
+        own.unwrap_or_else(|| (node + 1).to_string())
+    }
+
+    fn list(&self, nodes: &[u16]) -> String {
+        Vec::from_iter(nodes.iter().map(|node| self.of(*node))).join(" ")
+    }
 }
 
 /// A fault with its times, counted from the first operation.
@@ -344,7 +363,9 @@ mod tests {
         let victims = |groups: &[&[u16]]| {
             let groups = groups.iter().map(|group| group.to_vec()).collect();
             let shape = String::new();
-            Fault::Partition { shape, groups }.victims().join(" ")
+            Fault::Partition { shape, groups }
+                .victims(&NodeNames::default())
+                .join(" ")
         };
         assert_eq!(victims(&[&[3], &[0, 1, 2, 4]]), "node-4");
         assert_eq!(victims(&[&[0, 2, 3], &[4, 1]]), "node-2 node-5");
@@ -365,7 +386,7 @@ mod tests {
         };
         assert_eq!(timed.aimed(Some(1)), timed.fault);
         timed.aim = Some(3);
-        let text = timed.aimed(Some(1)).text();
+        let text = timed.aimed(Some(1)).text(&NodeNames::default());
         assert_eq!(text, "isolate: node-2 | node-1 node-4 node-3 node-5");
         assert_eq!(timed.aimed(None), timed.fault, "nobody uses one node");
     }

@@ -34,13 +34,14 @@ pub(super) struct Strikes<'a> {
 impl<'a> Strikes<'a> {
     /// Faults whose times count from now.
     pub(super) fn new(shared: &'a Shared, faults: &'a [TimedFault]) -> Self {
+        let names = &shared.target.node_names();
         let zero_ns = shared.recorder.now_ns();
         let record = |timed: &TimedFault| FaultRecord {
             at_ns: zero_ns + timed.at_ms * 1_000_000,
             until_ns: None,
             kind: timed.kind.clone(),
-            nodes: timed.fault.victims(),
-            text: timed.fault.text(),
+            nodes: timed.fault.victims(names),
+            text: timed.fault.text(names),
             struck: false,
             unverified: false,
         };
@@ -106,15 +107,15 @@ impl<'a> Strikes<'a> {
     }
 
     async fn strike(&self, number: usize, timed: &TimedFault) {
-        let env = &self.shared.env;
+        let (env, names) = (&self.shared.env, &self.shared.target.node_names());
         let at = |ms: u64| self.zero + Duration::from_millis(ms);
         env.sleep_until(at(timed.at_ms)).await;
         let fault = timed.aimed(self.shared.target.used_node());
-        event!(env, Info, "nemesis", "begin {}", fault.text());
+        event!(env, Info, "nemesis", "begin {}", fault.text(names));
         self.note(number, Stage::Changing, |record, now_ns| {
             record.at_ns = now_ns;
-            record.nodes = fault.victims();
-            record.text = fault.text();
+            record.nodes = fault.victims(names);
+            record.text = fault.text(names);
         });
         if let Err(error) = self.shared.target.begin(&fault).await {
             event!(env, Warn, "nemesis", "not begun: {error}");
@@ -132,13 +133,19 @@ impl<'a> Strikes<'a> {
     }
 
     async fn end(&self, number: usize, fault: &Fault) {
-        let env = &self.shared.env;
+        let (env, names) = (&self.shared.env, &self.shared.target.node_names());
         let struck = self.shared.target.end(fault).await;
         let (struck, evidence) = match struck {
             Struck::Yes(evidence) => (true, evidence),
             Struck::No(why) => (false, format!("did not strike: {why}")),
         };
-        event!(env, Info, "nemesis", "ended {}: {evidence}", fault.text());
+        event!(
+            env,
+            Info,
+            "nemesis",
+            "ended {}: {evidence}",
+            fault.text(names)
+        );
         self.note(number, Stage::Over, |record, now_ns| {
             record.until_ns = Some(now_ns);
             record.struck = struck;

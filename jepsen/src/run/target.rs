@@ -2,7 +2,7 @@
 
 use hedgerow_env::BoxFuture;
 
-use super::faults::Fault;
+use super::faults::{Fault, NodeNames};
 use super::plan::TestPlan;
 use super::scan::ScanSettings;
 use crate::history::Value;
@@ -80,6 +80,11 @@ pub trait Target: Send + Sync {
     /// What the scan for misdirected writes covers; asked after the set-up.
     fn scan_settings(&self) -> ScanSettings {
         ScanSettings::default()
+    }
+
+    /// What reports call its nodes.
+    fn node_names(&self) -> NodeNames {
+        NodeNames::default()
     }
 
     /// The node that most clients use at present, if they do not use all alike.

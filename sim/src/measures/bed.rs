@@ -7,9 +7,10 @@ use futures_util::{StreamExt as _, stream};
 use hedgerow_node::{Node, OperationTag, VirtualDisk};
 use hedgerow_protocol::{PlacementRule, Policy, RootCommand, RootOutcome};
 
+use crate::cluster::{Cluster, opening};
 use crate::oracles::census::{ASK_TIMEOUT, Census};
 use crate::oracles::{replication, voters};
-use crate::scenario::{Cluster, DISK, Plan};
+use crate::plan::{DISK, Plan};
 use crate::world::{NodeIndex, World, WorldConfig, run_in_world};
 
 pub(super) const CONTAINER_BYTES: u64 = 1 << 20;
@@ -49,7 +50,7 @@ where
         prepare();
         let cluster = Cluster::start_alone(&world, &plan, 0, false);
         let bed = Bed { world, cluster };
-        let opening = crate::scenario::open_new_disks(&bed.cluster);
+        let opening = opening::open_new_disks(&bed.cluster);
         opening.await.map_err(|failure| failure.text)?;
         bed.settle().await?;
         measure(bed).await

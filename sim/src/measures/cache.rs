@@ -6,11 +6,10 @@ use hedgerow_env::{Random, Tuning};
 use hedgerow_node::Node;
 use hedgerow_protocol::PlacementRule;
 
-use crate::scenario::{Lack, Plan, Specialist};
-use crate::world::{Crash, Latency, NodeIndex, World, WorldConfig};
-
 use super::Row;
 use super::bed::{self, BLOCK_BYTES, CONTAINER_BYTES, attach, detach, figure, milliseconds};
+use crate::plan::{Lack, Plan, Specialist};
+use crate::world::{Crash, Latency, NodeIndex, World, WorldConfig};
 
 /// It stores no blobs.
 const CLIENT: NodeIndex = NodeIndex(3);

@@ -6,11 +6,10 @@ use hedgerow_env::Tuning;
 use hedgerow_node::Node;
 use hedgerow_protocol::PlacementRule;
 
-use crate::scenario::Plan;
-use crate::world::{DiskFaults, NodeIndex, World, WorldConfig};
-
 use super::Row;
 use super::bed::{self, BLOCK_BYTES, attach, detach, figure, milliseconds};
+use crate::plan::Plan;
+use crate::world::{DiskFaults, NodeIndex, World, WorldConfig};
 
 /// The client runs on the slow member's node, so that it asks that member first.
 const CLIENT: NodeIndex = NodeIndex(0);

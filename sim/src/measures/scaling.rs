@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use hedgerow_protocol::{Liveness, PlacementRule};
 
-use crate::oracles::census::host_of;
-use crate::scenario::{Console, Plan};
-use crate::world::{Crash, DiskFaults, DiskSpec, NodeIndex, WorldConfig};
-
 use super::Row;
 use super::bed::{self, BLOCK_BYTES, Bed, figure, median_and_highest, seconds};
+use crate::cluster::console::Console;
+use crate::oracles::census::host_of;
+use crate::plan::Plan;
+use crate::world::{Crash, DiskFaults, DiskSpec, NodeIndex, WorldConfig};
 
 const COPIES: u64 = 3;
 /// What is written to each container of a rebuild.

@@ -5,14 +5,13 @@ use std::time::Duration;
 use hedgerow_node::Node;
 use hedgerow_protocol::PlacementRule;
 
-use crate::scenario::Plan;
-use crate::world::{Crash, FaultAction, LinkRules, NodeIndex, TimedFault, World, WorldConfig};
-
 use super::Row;
 use super::bed::{
     self, BLOCK_BYTES, Bed, CONTAINER_BYTES, attach, detach, figure, median_and_highest,
     milliseconds, write,
 };
+use crate::plan::Plan;
+use crate::world::{Crash, FaultAction, LinkRules, NodeIndex, TimedFault, World, WorldConfig};
 
 /// Node n is in site n modulo this.
 const SITES: u16 = 3;

@@ -5,7 +5,8 @@
 
 use hedgerow_jepsen::check::{BlockHistory, BlockOp, BlockRecord, Outcome, Witness, ZEROS};
 
-use crate::scenario::{GARBAGE, block_name};
+use crate::plan::contents::GARBAGE;
+use crate::plan::locations::block_name;
 
 /// A read that returned what it must not, and the operations that show it.
 #[derive(Debug, Clone, Copy)]

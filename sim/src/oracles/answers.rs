@@ -1,7 +1,7 @@
 //! Initiators get no answer that a target may not give, whatever befell the cluster: no well-formed command
 //! of a disk that stays is refused as illegal, and none fails without saying why.
 
-use crate::scenario::Failure;
+use crate::failure::Failure;
 
 /// Judges the first such answer, if there was one.
 ///

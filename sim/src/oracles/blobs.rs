@@ -17,8 +17,10 @@ use hedgerow_env::{BlobName, ContainerId, StoreId};
 use hedgerow_protocol::{DiskRecord, Placement, Roles, ShardReply, ShardRequest};
 
 use super::map;
-use crate::scenario::{Cluster, Failure};
-use crate::world::{NodeIndex, World};
+use super::references::References;
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
+use crate::world::NodeIndex;
 
 const ORACLE: &str = "blobs";
 /// A lease and the wait for its end, the floors that it leaves, a shard's collection and a store's
@@ -45,13 +47,14 @@ struct Stray {
 ///
 /// # Errors
 /// Some store still does after [`TIMEOUT`], or pins and references differ.
-pub async fn check(
-    world: &World,
-    cluster: &Cluster,
+pub(crate) async fn check(
+    cluster: &ReadOnlyCluster,
+    references: &References,
     disks: &[DiskRecord],
     seen: Option<&BTreeSet<BlobName>>,
 ) -> Result<(), Failure> {
-    cluster.references().check(cluster, disks).await?;
+    let world = cluster.world();
+    references.check(cluster, disks).await?;
     let give_up_ns = world.now_ns() + u64::try_from(TIMEOUT.as_nanos()).expect("a minute");
     loop {
         // Reading many maps takes a while, and a blob that is written meanwhile looks unreferenced.
@@ -74,7 +77,7 @@ pub async fn check(
     }
 }
 
-async fn strays(cluster: &Cluster, disks: &[DiskRecord]) -> Result<Vec<Stray>, Failure> {
+async fn strays(cluster: &ReadOnlyCluster, disks: &[DiskRecord]) -> Result<Vec<Stray>, Failure> {
     let mut named: BTreeSet<BlobName> = BTreeSet::new();
     let mut placements: BTreeMap<ContainerId, Placement> = BTreeMap::new();
     for disk in disks {
@@ -131,7 +134,7 @@ fn has_left(placement: Option<&Placement>, store: StoreId) -> bool {
 }
 
 /// The failure, with what the shards say of the first names: it helps whoever looks for the cause.
-async fn leaked(cluster: &Cluster, strays: &[Stray]) -> Failure {
+async fn leaked(cluster: &ReadOnlyCluster, strays: &[Stray]) -> Failure {
     let mut text = format!(
         "stores still keep {} unreferenced blobs after {TIMEOUT:?}; they should have been deleted",
         strays.len()

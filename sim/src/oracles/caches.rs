@@ -6,7 +6,7 @@
 use hedgerow_env::{OpenMode, event};
 use hedgerow_node::Node;
 
-use crate::scenario::Failure;
+use crate::failure::Failure;
 use crate::world::NodeIndex;
 
 const ORACLE: &str = "caches";

@@ -22,7 +22,8 @@ use super::openings::leads;
 use super::replicas::records;
 use super::sites::Sites;
 use super::stripes::Spread;
-use crate::scenario::{Cluster, on_node};
+use crate::view::ReadOnlyCluster;
+use crate::view::asking::on_node;
 use crate::world::NodeIndex;
 
 /// One question to the root.
@@ -136,7 +137,7 @@ pub(crate) struct Census {
 
 impl Census {
     /// Fails, with the reason, while a group has no leader or a shard is being split.
-    pub(crate) async fn take(cluster: &Cluster) -> Result<Self, String> {
+    pub(crate) async fn take(cluster: &ReadOnlyCluster) -> Result<Self, String> {
         let (asked, _) = leader(cluster, ROOT_GROUP).await?;
         let mut census = Self::of_root(cluster, &asked)
             .await
@@ -259,7 +260,7 @@ impl Census {
         }
     }
 
-    async fn of_root(cluster: &Cluster, asked: &Node) -> Option<Self> {
+    async fn of_root(cluster: &ReadOnlyCluster, asked: &Node) -> Option<Self> {
         let groups = asked.groups().clone();
         let asking = async move {
             let view = groups.cluster_view(ASK_TIMEOUT).await.ok()?;
@@ -308,7 +309,7 @@ impl Census {
 }
 
 /// The nodes that run, and are not lost or removed.
-pub(crate) fn running_hosts(cluster: &Cluster) -> Vec<Host> {
+pub(crate) fn running_hosts(cluster: &ReadOnlyCluster) -> Vec<Host> {
     let nodes = cluster.nodes().into_iter();
     let nodes = nodes.filter(|(index, _)| !cluster.is_gone(*index));
     nodes
@@ -322,7 +323,7 @@ pub(crate) fn host_of(hosts: &[Host], store: StoreId) -> Option<&Host> {
 }
 
 /// The root's topology and state, through whichever node answers first.
-pub(crate) async fn root_view(cluster: &Cluster) -> Option<ClusterView> {
+pub(crate) async fn root_view(cluster: &ReadOnlyCluster) -> Option<ClusterView> {
     for (_, node) in cluster.nodes() {
         let groups = node.groups().clone();
         let asking = async move { groups.cluster_view(ASK_TIMEOUT).await.ok() };
@@ -334,7 +335,7 @@ pub(crate) async fn root_view(cluster: &Cluster) -> Option<ClusterView> {
 }
 
 /// Where the world has put a node.
-pub(super) fn place(cluster: &Cluster, index: NodeIndex) -> Location {
+pub(super) fn place(cluster: &ReadOnlyCluster, index: NodeIndex) -> Location {
     let spec = cluster.world().spec(index);
     Location {
         data_centre: spec.dc,
@@ -342,7 +343,7 @@ pub(super) fn place(cluster: &Cluster, index: NodeIndex) -> Location {
     }
 }
 
-fn host(cluster: &Cluster, index: NodeIndex, node: &Node) -> Host {
+fn host(cluster: &ReadOnlyCluster, index: NodeIndex, node: &Node) -> Host {
     let stores = cluster.stores_of(index, node).into_iter();
     Host {
         node: node.id(),
@@ -356,7 +357,7 @@ fn host(cluster: &Cluster, index: NodeIndex, node: &Node) -> Host {
 
 /// The replica that a majority confirms as the leader, and its node.
 pub(super) async fn leader(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     group: GroupId,
 ) -> Result<(Node, Arc<dyn GroupReplica>), String> {
     for (_, node) in cluster.nodes() {
@@ -373,7 +374,7 @@ pub(super) async fn leader(
 }
 
 async fn read_shard(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     replica: &dyn GroupReplica,
 ) -> Option<(Vec<Placed>, Vec<Held>, Vec<Companion>)> {
     read_replica(cluster, replica, |view| {
@@ -386,7 +387,7 @@ async fn read_shard(
 
 /// What `look` finds in a replica's state.
 pub(crate) async fn read_replica<T: Send + 'static>(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     replica: &dyn GroupReplica,
     look: fn(&dyn View) -> Option<T>,
 ) -> Option<T> {

@@ -30,8 +30,11 @@ use hedgerow_pages::shard::inspect::{self, Contents, Held};
 use hedgerow_protocol::{Location, PlacementRule, Policy, ROOT_GROUP, Topology};
 
 use super::place::holders;
+use super::references::References;
 use super::stripes::Spread;
-use crate::scenario::{Cluster, Failure, OperatorOp};
+use crate::failure::Failure;
+use crate::plan::OperatorOp;
+use crate::view::ReadOnlyCluster;
 use crate::world::World;
 
 const ORACLE: &str = "commits";
@@ -66,16 +69,16 @@ impl Commits {
         &self.names
     }
 
-    /// Looks into one replica of each shard, now and then. `rule` is that of the first disk.
+    /// Looks into one replica of each shard, now and then.
     ///
     /// # Errors
     /// A blob was committed without its quorum, or a reference lacks its pin.
-    pub async fn look(
+    pub(crate) async fn look(
         &mut self,
-        world: &World,
-        cluster: &Cluster,
-        rule: PlacementRule,
+        cluster: &ReadOnlyCluster,
+        references: &References,
     ) -> Result<(), Failure> {
+        let (world, rule) = (cluster.world(), cluster.plan().policy.placement);
         if world.now_ns() < self.next_ns {
             return Ok(());
         }
@@ -114,7 +117,7 @@ impl Commits {
                 shared.add(found.shared);
             }
         }
-        cluster.references().look(cluster, &shared).await
+        references.look(cluster, &shared).await
     }
 
     /// Whether a later state of the group was looked at before.
@@ -191,12 +194,12 @@ impl Commits {
 }
 
 /// A blob has the write quorum of its placement, or that of a policy which it had before.
-fn has_quorum(cluster: &Cluster, held: &Held) -> Result<(), Failure> {
+fn has_quorum(cluster: &ReadOnlyCluster, held: &Held) -> Result<(), Failure> {
     let (family, is_shared) = (
         held.name.container.family,
         cluster.plan().policy.deduplication,
     );
-    let former = (cluster.asked_copies().of(family, is_shared)).map(|copies| copies / 2 + 1);
+    let former = (cluster.fewest_asked_copies(family, is_shared)).map(|copies| copies / 2 + 1);
     let former = former.filter(|_| held.name.container.scheme().is_none());
     if held.holders.len() >= usize::from(former.unwrap_or(u8::MAX).min(held.write_quorum)) {
         return Ok(());

@@ -19,49 +19,18 @@ use super::losses::Losses;
 use super::map::{self, Named, Units};
 use super::place;
 use super::sites::Sites;
-use crate::scenario::{Cluster, Failure};
-use crate::world::World;
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 
 const ORACLE: &str = "copies";
 /// For the finding and repairing of damage: a scrub goes over everything, repair tries a few times.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
-
-/// Checks every container of `disks`. Disks that damaged copies give the cluster `patience`: the
-/// damage is to be found, by whoever reads or by the scrub, and repaired.
-///
-/// # Errors
-/// A copy is missing, damaged or different, or a placement has too few members.
-pub async fn check(
-    world: &World,
-    cluster: &Cluster,
-    disks: &[DiskRecord],
-    lost_disks: usize,
-    patience: Duration,
-) -> Result<(), Failure> {
-    let began_ns = world.now_ns();
-    loop {
-        let Err(wrong) = check_all(cluster, disks, lost_disks).await else {
-            return Ok(());
-        };
-        let patience = if wrong.is_moving { PATIENCE } else { patience };
-        if Duration::from_nanos(world.now_ns() - began_ns) >= patience {
-            return Err(wrong.failure);
-        }
-        // A crash that was armed after the healing may have struck only now.
-        for index in cluster.indexes() {
-            if !cluster.is_gone(index) {
-                cluster.start_again(index);
-            }
-        }
-        world.sleep(LOOK_PAUSE).await;
-    }
-}
+pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(500);
 
 /// A failure, and whether its container was moving: then the move has time to end.
-struct Wrong {
-    failure: Failure,
-    is_moving: bool,
+pub(crate) struct Wrong {
+    pub(crate) failure: Failure,
+    pub(crate) is_moving: bool,
 }
 
 impl From<Failure> for Wrong {
@@ -71,8 +40,8 @@ impl From<Failure> for Wrong {
     }
 }
 
-async fn check_all(
-    cluster: &Cluster,
+pub(crate) async fn check_all(
+    cluster: &ReadOnlyCluster,
     disks: &[DiskRecord],
     lost_disks: usize,
 ) -> Result<(), Wrong> {
@@ -101,7 +70,7 @@ async fn check_all(
 /// # Errors
 /// A copy is missing that should be there, or a shard does not answer.
 pub async fn lacking_elsewhere(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     disks: &[DiskRecord],
     lost_disks: usize,
 ) -> Result<(), Failure> {
@@ -118,7 +87,7 @@ pub async fn lacking_elsewhere(
 }
 
 async fn check_container(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     (reader, disks): (&DiskRecord, &[DiskRecord]),
     named: &Named,
     losses: &Losses,
@@ -162,7 +131,7 @@ async fn check_container(
 /// one member a node. It may have the copies of a relative or of another deduplicating disk; the
 /// oracle `replication` knows which.
 async fn check_policy(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     (users, disks): ([&DiskRecord; 2], &[DiskRecord]),
     container: ContainerId,
     placement: &Placement,
@@ -211,7 +180,7 @@ async fn check_policy(
 }
 
 /// How many running nodes may hold copies of `disk`.
-async fn hosts(cluster: &Cluster, disk: &DiskRecord) -> usize {
+async fn hosts(cluster: &ReadOnlyCluster, disk: &DiskRecord) -> usize {
     let sites = Sites::of(cluster, &disk.name).await;
     let hosts = cluster.nodes().into_iter().filter(|(index, _)| {
         cluster.plan().roles(*index).contains(Roles::HBLOCK)
@@ -222,7 +191,7 @@ async fn hosts(cluster: &Cluster, disk: &DiskRecord) -> usize {
 
 /// Resting members take no new blobs, so they may lack some; writable ones may not.
 fn no_writable_member_lacks(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     view: &MapView,
     losses: &Losses,
 ) -> Result<(), Failure> {
@@ -267,7 +236,7 @@ pub(super) async fn read_copy(
 }
 
 async fn check_blob(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     blob: BlobName,
     units: &Units,
     placement: &Placement,

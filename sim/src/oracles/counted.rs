@@ -15,7 +15,8 @@ use hedgerow_pages::GroupReplica;
 use hedgerow_pages::log::{Promises, Promotion, ReplicaLife, SnapshotInstall, Steps};
 use hedgerow_protocol::MemberId;
 
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 use crate::world::{Left, NodeIndex};
 
 const ORACLE: &str = "counted";
@@ -64,7 +65,7 @@ impl Counted {
     }
 
     /// Judges the promotions among what nodes have `left`, and what the leaders count now.
-    pub(crate) fn look(&self, left: &[Left], cluster: &Cluster) -> Result<(), Failure> {
+    pub(crate) fn look(&self, left: &[Left], cluster: &ReadOnlyCluster) -> Result<(), Failure> {
         let mut seen = self.seen();
         let is_sound = |node| !cluster.may_look_damaged(node);
         let wrong = |text| Failure::correctness(ORACLE, text);
@@ -84,7 +85,7 @@ impl Counted {
     /// is not behind what was `committed` before the request. Call [`Self::look`] first.
     pub(crate) fn check_voters(
         &self,
-        cluster: &Cluster,
+        cluster: &ReadOnlyCluster,
         committed: &BTreeMap<GroupId, u64>,
         counted: impl Fn(NodeId) -> bool,
     ) -> Result<(), Failure> {
@@ -120,7 +121,7 @@ impl Counted {
 }
 
 /// The last entry of each group that some replica knows to be committed.
-pub(crate) fn commit_indexes(cluster: &Cluster) -> BTreeMap<GroupId, u64> {
+pub(crate) fn commit_indexes(cluster: &ReadOnlyCluster) -> BTreeMap<GroupId, u64> {
     let mut committed = BTreeMap::<GroupId, u64>::new();
     for ((group, _), replica) in running_replicas(cluster) {
         let index = committed.entry(group).or_default();
@@ -129,7 +130,7 @@ pub(crate) fn commit_indexes(cluster: &Cluster) -> BTreeMap<GroupId, u64> {
     committed
 }
 
-fn running_replicas(cluster: &Cluster) -> Replicas {
+fn running_replicas(cluster: &ReadOnlyCluster) -> Replicas {
     let nodes = cluster.nodes().into_iter();
     let replicas = nodes.flat_map(|(_, node)| node.replicas());
     replicas.map(|it| ((it.group(), it.member()), it)).collect()

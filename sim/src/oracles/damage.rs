@@ -3,7 +3,8 @@
 
 use hedgerow_disk::Incarnation;
 
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 use crate::world::NodeIndex;
 
 const ORACLE: &str = "damage";
@@ -12,7 +13,7 @@ const ORACLE: &str = "damage";
 ///
 /// # Errors
 /// A journal lost records on a disk that lost nothing: they were never durable, or were overwritten too soon.
-pub fn check(errors: &[(NodeIndex, String)], cluster: &Cluster) -> Result<(), Failure> {
+pub fn check(errors: &[(NodeIndex, String)], cluster: &ReadOnlyCluster) -> Result<(), Failure> {
     let is_lost = |(node, text): &&(NodeIndex, String)| {
         let is_lost = text.contains(": journal ") && text.contains(" is damaged, ");
         is_lost && !cluster.is_deeply_damaged(*node)
@@ -31,7 +32,7 @@ pub fn check(errors: &[(NodeIndex, String)], cluster: &Cluster) -> Result<(), Fa
 /// # Errors
 /// A blob was found damaged on a disk that is sound.
 pub(super) fn check_incarnation(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     node: NodeIndex,
     incarnation: &Incarnation,
 ) -> Result<(), Failure> {

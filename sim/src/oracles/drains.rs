@@ -1,7 +1,8 @@
 //! The root calls a node *drained* only while no placement and no Raft group names it.
 
 use super::census::{Census, root_view};
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 
 const ORACLE: &str = "drained";
 
@@ -11,7 +12,7 @@ pub(crate) struct Drains(u64);
 
 impl Drains {
     /// Judges once for each state in which some node is drained.
-    pub(crate) async fn look(&mut self, cluster: &Cluster) -> Result<(), Failure> {
+    pub(crate) async fn look(&mut self, cluster: &ReadOnlyCluster) -> Result<(), Failure> {
         let is_new = cluster.nodes().iter().any(|(_, node)| {
             let state = node.groups().directory().view().state;
             state.index > self.0 && state.nodes.iter().any(|status| status.drained)
@@ -22,7 +23,7 @@ impl Drains {
         Ok(())
     }
 
-    async fn judge(&mut self, cluster: &Cluster, census: &Census) -> Result<(), Failure> {
+    async fn judge(&mut self, cluster: &ReadOnlyCluster, census: &Census) -> Result<(), Failure> {
         let view = &census.view;
         let statuses = view.state.nodes.iter();
         let named = statuses.filter(|status| status.drained).find_map(|status| {

@@ -21,7 +21,8 @@ use hedgerow_pages::log::{Promises, ReplicaLife};
 use hedgerow_protocol::MemberId;
 
 use super::damage;
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 use crate::world::{Left, NodeIndex};
 
 const ORACLE: &str = "promises";
@@ -40,14 +41,14 @@ impl Incarnations {
     ///
     /// # Errors
     /// One has begun without what an earlier incarnation of it had promised.
-    pub fn look(&self, left: &[Left], cluster: &Cluster) -> Result<(), Failure> {
+    pub fn look(&self, left: &[Left], cluster: &ReadOnlyCluster) -> Result<(), Failure> {
         self.look_at_replicas(left, cluster)?;
         self.look_at_stores(cluster)?;
         self.look_at_pools(left, cluster)
     }
 
     /// Every incarnation of a pool is left as it begins, so none is overlooked, however short.
-    fn look_at_pools(&self, left: &[Left], cluster: &Cluster) -> Result<(), Failure> {
+    fn look_at_pools(&self, left: &[Left], cluster: &ReadOnlyCluster) -> Result<(), Failure> {
         let mut incarnations = self.pools.lock().expect("no panic under this lock");
         for (index, left) in left {
             let (index, left) = (*index, Arc::clone(left));
@@ -81,7 +82,7 @@ impl Incarnations {
         })
     }
 
-    fn look_at_stores(&self, cluster: &Cluster) -> Result<(), Failure> {
+    fn look_at_stores(&self, cluster: &ReadOnlyCluster) -> Result<(), Failure> {
         let mut incarnations = self.stores.lock().expect("no panic under this lock");
         for (index, node) in cluster.nodes() {
             for (store, present) in node.promises() {
@@ -102,7 +103,7 @@ impl Incarnations {
     }
 
     /// As those of pools.
-    fn look_at_replicas(&self, left: &[Left], cluster: &Cluster) -> Result<(), Failure> {
+    fn look_at_replicas(&self, left: &[Left], cluster: &ReadOnlyCluster) -> Result<(), Failure> {
         let mut incarnations = self.replicas.lock().expect("no panic under this lock");
         for (index, left) in left {
             let Ok(incarnation) = Arc::clone(left).downcast::<ReplicaLife>() else {

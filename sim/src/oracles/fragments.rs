@@ -16,7 +16,9 @@ use super::copies::{check_units, read_copy};
 use super::losses::Losses;
 use super::map::Units;
 use super::{place, stripes};
-use crate::scenario::{Cluster, Failure, on_node};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
+use crate::view::asking::on_node;
 
 pub(crate) const ORACLE: &str = "fragments";
 /// Between two looks at the holders' positions.
@@ -24,7 +26,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Reads the fragment of each writable member that is not lost. Returns the decoded blob.
 pub(super) async fn check_blob(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     blob: BlobName,
     units: &Units,
     placement: &hedgerow_protocol::Placement,
@@ -90,7 +92,10 @@ struct Claim {
 
 /// Compares each new claim with its store, until one is wrong or the faults are no longer survivable.
 /// Sets `has_coded` once there is a claim.
-pub(crate) async fn watch(cluster: &Cluster, has_coded: &AtomicBool) -> Result<(), Failure> {
+pub(crate) async fn watch(
+    cluster: &ReadOnlyCluster,
+    has_coded: &AtomicBool,
+) -> Result<(), Failure> {
     let (mut seen, mut suspects) = (BTreeSet::new(), BTreeSet::new());
     while cluster.survival().is_survivable() {
         let claims = claims(cluster).await;
@@ -127,7 +132,7 @@ pub(crate) async fn watch(cluster: &Cluster, has_coded: &AtomicBool) -> Result<(
     Ok(())
 }
 
-async fn claims(cluster: &Cluster) -> BTreeSet<Claim> {
+async fn claims(cluster: &ReadOnlyCluster) -> BTreeSet<Claim> {
     let mut claims = BTreeSet::new();
     for companion in stripes::of_leaders(cluster).await {
         for (&name, holders) in &companion.blobs {

@@ -10,7 +10,8 @@ use hedgerow_env::{ContainerId, LayerId, Sequence, WriterId};
 use hedgerow_protocol::{DiskRecord, ShardReply, ShardRequest, Version};
 
 use super::map;
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 use crate::world::World;
 
 const ORACLE: &str = "garbage";
@@ -30,7 +31,7 @@ const LOOK_PAUSE: Duration = Duration::from_secs(1);
 /// One still has after [`TIMEOUT`].
 pub async fn check(
     world: &World,
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     disks: &[DiskRecord],
     lost_disks: usize,
 ) -> Result<(), Failure> {
@@ -68,7 +69,7 @@ pub async fn check(
     Ok(())
 }
 
-fn may_not_merge(cluster: &Cluster) -> bool {
+fn may_not_merge(cluster: &ReadOnlyCluster) -> bool {
     cluster.nodes().iter().any(|(index, node)| {
         let state = node.groups().directory().view().state;
         let mut stores = state.stores.iter();
@@ -78,7 +79,7 @@ fn may_not_merge(cluster: &Cluster) -> bool {
 
 /// Whether the cluster merges, and the shard finds something to merge in `container`.
 async fn is_scattered(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     container: ContainerId,
     layer: LayerId,
 ) -> Result<bool, Failure> {
@@ -108,7 +109,7 @@ async fn is_scattered(
     Ok(false)
 }
 
-async fn garbage_bytes(cluster: &Cluster, container: ContainerId) -> Result<u64, Failure> {
+async fn garbage_bytes(cluster: &ReadOnlyCluster, container: ContainerId) -> Result<u64, Failure> {
     let (mut bytes, mut after) = (0, None);
     loop {
         let request = ShardRequest::Garbage { container, after };

@@ -17,8 +17,10 @@ use hedgerow_protocol::{
 };
 
 use super::census::{ASK_TIMEOUT, Census, leader, read_replica};
+use super::disks::disks;
 use super::new_disk::eventually;
-use crate::scenario::{Cluster, Failure, disks};
+use crate::failure::Failure;
+use crate::view::{ReadOnlyCluster, asking};
 
 const ORACLE: &str = "history";
 /// How often every node is asked, and how long after one another.
@@ -29,11 +31,11 @@ const ROUND_PAUSE: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// Something still is after a minute.
-pub(crate) async fn check(cluster: &Cluster) -> Result<(), Failure> {
+pub(crate) async fn check(cluster: &ReadOnlyCluster) -> Result<(), Failure> {
     eventually(cluster.world(), ORACLE, async || look(cluster).await).await
 }
 
-async fn look(cluster: &Cluster) -> Result<(), String> {
+async fn look(cluster: &ReadOnlyCluster) -> Result<(), String> {
     let text = |failure: Failure| failure.text;
     let (mut kept, mut layers) = (BTreeMap::new(), BTreeMap::new());
     let mut clones = BTreeMap::<SnapshotId, u32>::new();
@@ -95,7 +97,7 @@ async fn look(cluster: &Cluster) -> Result<(), String> {
 }
 
 /// Succeeds once flattening, prunes and reverts have ended.
-pub(crate) async fn has_no_work(cluster: &Cluster) -> Result<(), String> {
+pub(crate) async fn has_no_work(cluster: &ReadOnlyCluster) -> Result<(), String> {
     match ask_root(cluster, SnapshotQuery::Flattens).await {
         Ok(SnapshotAnswer::Flattens(clones)) if clones.is_empty() => {}
         other => return Err(format!("clones are still being flattened: {other:?}")),
@@ -110,7 +112,10 @@ pub(crate) async fn has_no_work(cluster: &Cluster) -> Result<(), String> {
     }
 }
 
-async fn parent(cluster: &Cluster, disk: VirtualDiskId) -> Result<Option<SnapshotId>, Failure> {
+async fn parent(
+    cluster: &ReadOnlyCluster,
+    disk: VirtualDiskId,
+) -> Result<Option<SnapshotId>, Failure> {
     let family = entries(cluster, SnapshotQuery::Family(disk)).await?;
     let own = family.iter().find(|entry| entry.record.disk == disk);
     Ok(own
@@ -120,7 +125,7 @@ async fn parent(cluster: &Cluster, disk: VirtualDiskId) -> Result<Option<Snapsho
 
 /// The snapshots of a disk, including deleted ones that clones keep.
 pub(crate) async fn snapshots(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     disk: VirtualDiskId,
 ) -> Result<Vec<SnapshotRecord>, Failure> {
     if !cluster.plan().has_clones() {
@@ -151,7 +156,7 @@ pub(crate) async fn snapshots(
 
 /// `listed` and the trashed and retained disks, each as large as its largest snapshot: all that holds data.
 pub(crate) async fn with_retained(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     mut listed: Vec<DiskRecord>,
 ) -> Result<Vec<DiskRecord>, Failure> {
     for DiskEntry { record, .. } in retained(cluster).await? {
@@ -171,14 +176,17 @@ pub(crate) async fn with_retained(
 }
 
 /// Deleted disks that are in the trash, or that clones keep.
-pub(crate) async fn retained(cluster: &Cluster) -> Result<Vec<DiskEntry>, Failure> {
+pub(crate) async fn retained(cluster: &ReadOnlyCluster) -> Result<Vec<DiskEntry>, Failure> {
     match cluster.plan().has_clones() || cluster.has_retained() {
         true => entries(cluster, SnapshotQuery::Retained).await,
         false => Ok(Vec::new()),
     }
 }
 
-async fn entries(cluster: &Cluster, query: SnapshotQuery) -> Result<Vec<DiskEntry>, Failure> {
+async fn entries(
+    cluster: &ReadOnlyCluster,
+    query: SnapshotQuery,
+) -> Result<Vec<DiskEntry>, Failure> {
     match ask_root(cluster, query).await? {
         SnapshotAnswer::Entries(disks) => Ok(disks.entries),
         other => panic!("unexpected reply to a request for disks: {other:?}"),
@@ -187,14 +195,14 @@ async fn entries(cluster: &Cluster, query: SnapshotQuery) -> Result<Vec<DiskEntr
 
 /// Asks the root through one node after the other.
 pub(crate) async fn ask_root(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     query: SnapshotQuery,
 ) -> Result<SnapshotAnswer, Failure> {
     for _ in 0..ROUNDS {
         for (_, node) in cluster.nodes() {
             let (groups, query) = (node.groups().clone(), RootQuery::Snapshots(query.clone()));
             let asking = async move { groups.root_query(query, ASK_TIMEOUT).await };
-            let answer = crate::scenario::on_node(cluster.world(), &node, asking).await;
+            let answer = asking::on_node(cluster.world(), &node, asking).await;
             if let Some(Ok(RootAnswer::Snapshots(answer))) = answer {
                 return Ok(answer);
             }

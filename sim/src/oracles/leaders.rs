@@ -1,6 +1,6 @@
 //! Election safety of Raft: a group has one leader in a term at most, whoever is asked, whenever.
 //!
-//! Does not: hold where a voter may have forgotten the last that it said ([`electorates`](super::electorates)).
+//! Does not: hold where a voter may have forgotten the last that it said ([`electorates`](crate::view::electorates)).
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -8,7 +8,8 @@ use std::sync::Mutex;
 use hedgerow_env::GroupId;
 use hedgerow_protocol::MemberId;
 
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 
 const ORACLE: &str = "leaders";
 
@@ -21,7 +22,7 @@ impl Leaders {
     ///
     /// # Errors
     /// Two leaders of one term.
-    pub fn look(&self, cluster: &Cluster) -> Result<(), Failure> {
+    pub fn look(&self, cluster: &ReadOnlyCluster) -> Result<(), Failure> {
         for (index, node) in cluster.nodes() {
             for replica in node.replicas() {
                 if !cluster.remembers(replica.group()) {

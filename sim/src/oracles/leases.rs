@@ -1,6 +1,7 @@
 //! No proxy loses a disk, or its session, while its lease stands: nobody may take it from him.
 
-use crate::scenario::{DISK, Failure};
+use crate::failure::Failure;
+use crate::plan::DISK;
 use crate::world::NodeIndex;
 
 /// Judges what nodes have logged as errors.

@@ -4,7 +4,7 @@
 use hedgerow_jepsen::check::{BlockHistory, Verdict, Witness};
 
 use super::anomaly::{Access, Anomaly};
-use crate::scenario::Failure;
+use crate::failure::Failure;
 
 pub(crate) const ORACLE: &str = "linearizability";
 
@@ -42,7 +42,7 @@ mod tests {
     use hedgerow_jepsen::check::{BlockOp, Outcome};
 
     use super::*;
-    use crate::scenario::GARBAGE;
+    use crate::plan::contents::GARBAGE;
 
     /// When an operation on block 3390 begins, in milliseconds. It ends 1 ms later.
     type Timed = (u64, BlockOp, Outcome);

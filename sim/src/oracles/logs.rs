@@ -4,7 +4,7 @@
 //! The second is what leader completeness is for: a leader that lacked a committed entry would commit another one in
 //! its place, or lack it for good, which [`replicas`](super::replicas) sees in the end.
 //!
-//! Does not: hold where a voter may have forgotten the last that it said ([`electorates`](super::electorates)).
+//! Does not: hold where a voter may have forgotten the last that it said ([`electorates`](crate::view::electorates)).
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,7 +13,8 @@ use std::sync::Mutex;
 use hedgerow_env::GroupId;
 use hedgerow_pages::log::{SeenEntry, Steps};
 
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 use crate::world::Left;
 
 const ORACLE: &str = "logs";
@@ -36,7 +37,7 @@ impl Logs {
     ///
     /// # Errors
     /// Two replicas hold different entries where they must be the same.
-    pub fn look(&self, left: &[Left], cluster: &Cluster) -> Result<(), Failure> {
+    pub fn look(&self, left: &[Left], cluster: &ReadOnlyCluster) -> Result<(), Failure> {
         let mut seen = self.0.lock().expect("no panic under this lock");
         for (node, left) in left {
             let Some(steps) = left.downcast_ref::<Steps>() else {

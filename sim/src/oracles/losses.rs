@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use hedgerow_env::StoreId;
 
 use super::place;
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 
 /// How many stores may be gone, and who is there.
 #[derive(Debug, Clone)]
@@ -21,7 +22,7 @@ pub struct Losses {
 impl Losses {
     /// Looks at the stores of every node that runs.
     #[must_use]
-    pub fn of(cluster: &Cluster, lost_disks: usize) -> Self {
+    pub fn of(cluster: &ReadOnlyCluster, lost_disks: usize) -> Self {
         let nodes = cluster.nodes();
         let stores = nodes
             .iter()
@@ -44,7 +45,7 @@ impl Losses {
     /// They are more.
     pub fn bear(
         &self,
-        cluster: &Cluster,
+        cluster: &ReadOnlyCluster,
         gone: &BTreeSet<StoreId>,
         oracle: &'static str,
     ) -> Result<(), Failure> {

@@ -18,7 +18,9 @@ use hedgerow_protocol::{
 };
 
 use super::history;
-use crate::scenario::{Cluster, Failure, on_node};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
+use crate::view::asking::on_node;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often everybody is asked, and how long after one another.
@@ -57,7 +59,7 @@ pub(crate) fn container(disk: &DiskRecord, index: u32) -> ContainerId {
 /// # Errors
 /// A shard does not answer: `oracle` could not judge.
 pub(super) async fn containers(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     disk: &DiskRecord,
     oracle: &'static str,
 ) -> Result<Vec<ContainerId>, Failure> {
@@ -72,7 +74,7 @@ pub(super) async fn containers(
 
 /// The containers of `bucket`, beyond its partitions, at whose indices any of `users` has one.
 pub(super) async fn used_containers(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     bucket: &DiskRecord,
     users: &[VirtualDiskId],
 ) -> Result<Vec<ContainerId>, String> {
@@ -136,7 +138,7 @@ pub(super) fn pages(disk: &DiskRecord) -> impl Iterator<Item = (u32, u32)> + use
 /// # Errors
 /// Its shard does not answer: `oracle` could not judge.
 pub(super) async fn named(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     disk: &DiskRecord,
     container: ContainerId,
     oracle: &'static str,
@@ -167,7 +169,7 @@ pub(super) async fn named(
 
 /// Adds the placements of the blobs that references name, from the shards that have them.
 async fn locate_foreign(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     named: &mut Named,
     oracle: &'static str,
 ) -> Result<(), Failure> {
@@ -248,7 +250,7 @@ impl Named {
 /// Asks the shard of `container` through any node that knows it, and again for a while: what a node
 /// knows of the table may be a second old, and a shard may have moved by a split.
 pub(crate) async fn ask(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     container: ContainerId,
     request: ShardRequest,
 ) -> Option<ShardReply> {

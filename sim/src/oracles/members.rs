@@ -10,7 +10,10 @@ use hedgerow_env::StoreId;
 use hedgerow_protocol::{NodeState, Policy, RootAnswer, RootQuery, Topology};
 
 use super::new_disk::{self, ASK_TIMEOUT, NewDisk, eventually};
-use crate::scenario::{Addition, Cluster, Failure, on_node};
+use crate::failure::Failure;
+use crate::plan::Addition;
+use crate::view::ReadOnlyCluster;
+use crate::view::asking::on_node;
 use crate::world::World;
 
 const ORACLE: &str = "members";
@@ -23,7 +26,7 @@ const CONTAINERS: u64 = 96;
 /// One of them is not known to be up, or no new container names its store.
 pub async fn check(
     world: &World,
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     additions: &[Addition],
 ) -> Result<(), Failure> {
     let mut additions = additions.to_vec();
@@ -69,7 +72,7 @@ pub async fn check(
 /// as one that is up and has a store.
 async fn known_to_be_up(
     world: &World,
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     additions: &[Addition],
 ) -> Result<(), String> {
     let Some((_, asked)) = cluster.nodes().into_iter().next() else {
@@ -97,7 +100,7 @@ async fn known_to_be_up(
 
 fn are_members(
     topology: &Topology,
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     additions: &[Addition],
 ) -> Result<(), String> {
     for addition in additions {

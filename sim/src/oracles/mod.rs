@@ -1,8 +1,10 @@
-//! What must hold, one file each. Each answers a [`Failure`](crate::scenario::Failure) that says
-//! what was seen. None knows of a plan; some ask the cluster which disks may be damaged, and expect less of those.
+//! What must hold, one file each. An oracle reads the cluster through a
+//! [`ReadOnlyCluster`](crate::view::ReadOnlyCluster), and returns a [`Failure`](crate::failure::Failure) that
+//! says what it saw. Some expect less of a node whose disks may be damaged.
 
 pub(crate) mod anomaly;
 pub mod answers;
+pub(crate) mod availability;
 pub mod blobs;
 pub(crate) mod caches;
 pub(crate) mod census;
@@ -11,12 +13,13 @@ pub mod commits;
 pub mod copies;
 pub(crate) mod counted;
 pub mod damage;
+pub(crate) mod disks;
 pub(crate) mod drains;
 pub mod durability_audit;
-pub mod electorates;
 pub(crate) mod events;
 pub(crate) mod fragments;
 pub mod garbage;
+pub(crate) mod halts;
 pub(crate) mod history;
 pub(crate) mod images;
 pub mod invariants;
@@ -24,6 +27,7 @@ pub(crate) mod keys;
 pub mod leaders;
 pub mod leases;
 pub mod linearizability;
+pub(crate) mod log_record;
 pub mod logs;
 pub mod losses;
 pub(crate) mod map;
@@ -34,6 +38,7 @@ pub(crate) mod place;
 pub mod placement;
 pub(crate) mod plaintext;
 pub(crate) mod ranges;
+pub(crate) mod recount;
 pub(crate) mod references;
 pub(crate) mod registers;
 pub mod replicas;
@@ -50,3 +55,4 @@ mod ticks;
 pub(crate) mod tiers;
 pub(crate) mod trees;
 pub(crate) mod voters;
+pub(crate) mod watch;

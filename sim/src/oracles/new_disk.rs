@@ -13,7 +13,9 @@ use hedgerow_proxy::OperationTag;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::map;
-use crate::scenario::{Cluster, Failure, on_node};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
+use crate::view::asking::on_node;
 use crate::world::World;
 
 /// Whatever is asked of a quiet cluster is done within this time.
@@ -37,7 +39,7 @@ impl NewDisk {
     pub(super) async fn make(
         &self,
         world: &World,
-        cluster: &Cluster,
+        cluster: &ReadOnlyCluster,
     ) -> Result<DiskRecord, Failure> {
         let mut turn = 0;
         eventually(world, self.oracle, async || {
@@ -93,7 +95,7 @@ impl NewDisk {
 /// # Errors
 /// A shard does not answer: `oracle` could not judge.
 pub(super) async fn placements(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     disk: &DiskRecord,
     oracle: &'static str,
 ) -> Result<BTreeMap<ContainerId, Placement>, Failure> {

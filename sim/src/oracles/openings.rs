@@ -24,7 +24,8 @@ use hedgerow_pages::shard::inspect::Held;
 use hedgerow_protocol::ROOT_GROUP;
 
 use super::commits::contents_of;
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 use crate::world::{NodeIndex, World};
 
 const ORACLE: &str = "openings";
@@ -49,7 +50,7 @@ pub struct Openings {
 }
 
 /// What the shards have, each by the replica that has applied the most.
-pub async fn held(world: &World, cluster: &Cluster) -> Vec<(GroupId, Held)> {
+pub async fn held(world: &World, cluster: &ReadOnlyCluster) -> Vec<(GroupId, Held)> {
     let mut newest = BTreeMap::<GroupId, (u64, _)>::new();
     let nodes = cluster.nodes().into_iter();
     for replica in nodes.flat_map(|(_, node)| node.replicas()) {
@@ -68,7 +69,10 @@ pub async fn held(world: &World, cluster: &Cluster) -> Vec<(GroupId, Held)> {
 }
 
 /// What the shards have whose leaders answer.
-async fn led(world: &World, cluster: &Cluster) -> BTreeMap<GroupId, BTreeMap<BlobName, Held>> {
+async fn led(
+    world: &World,
+    cluster: &ReadOnlyCluster,
+) -> BTreeMap<GroupId, BTreeMap<BlobName, Held>> {
     let mut led = BTreeMap::new();
     let nodes = cluster.nodes().into_iter();
     for replica in nodes.flat_map(|(_, node)| node.replicas()) {
@@ -97,7 +101,7 @@ impl Openings {
     ///
     /// # Panics
     /// If another thread panicked here.
-    pub async fn look_around(&self, world: &World, cluster: &Cluster) {
+    pub async fn look_around(&self, world: &World, cluster: &ReadOnlyCluster) {
         let mut next_ns = self.next_ns.load(Ordering::Relaxed);
         if world.now_ns() < next_ns {
             return;
@@ -114,7 +118,7 @@ impl Openings {
     ///
     /// # Panics
     /// If another thread panicked here.
-    pub fn compare(&self, cluster: &Cluster, index: NodeIndex, before: &[(GroupId, Held)]) {
+    pub fn compare(&self, cluster: &ReadOnlyCluster, index: NodeIndex, before: &[(GroupId, Held)]) {
         let Some(node) = cluster.node(index) else {
             return;
         };
@@ -152,7 +156,7 @@ impl Openings {
     ///
     /// # Panics
     /// If another thread panicked here.
-    pub async fn look(&self, world: &World, cluster: &Cluster) -> Result<(), Failure> {
+    pub async fn look(&self, world: &World, cluster: &ReadOnlyCluster) -> Result<(), Failure> {
         if self.lacks.lock().expect("no panic under it").is_empty() {
             return Ok(());
         }

@@ -4,11 +4,11 @@ use hedgerow_env::StoreId;
 use hedgerow_pages::shard::inspect::Held;
 use hedgerow_protocol::{Layout, MemberState, Placement};
 
-use crate::scenario::Cluster;
+use crate::view::ReadOnlyCluster;
 use crate::words::listed;
 
 /// A store and its node. One that is gone is looked up where the nodes list it.
-pub(super) fn placed(cluster: &Cluster, store: StoreId) -> String {
+pub(super) fn placed(cluster: &ReadOnlyCluster, store: StoreId) -> String {
     let nodes = cluster.nodes();
     let mut present = nodes.iter();
     if let Some((index, _)) =
@@ -29,7 +29,10 @@ pub(super) fn placed(cluster: &Cluster, store: StoreId) -> String {
 }
 
 /// Several stores and their nodes.
-pub(super) fn all_placed(cluster: &Cluster, stores: impl IntoIterator<Item = StoreId>) -> String {
+pub(super) fn all_placed(
+    cluster: &ReadOnlyCluster,
+    stores: impl IntoIterator<Item = StoreId>,
+) -> String {
     let stores = stores.into_iter().map(|store| placed(cluster, store));
     stores.collect::<Vec<_>>().join("; ")
 }

@@ -22,9 +22,13 @@ use hedgerow_protocol::{
 };
 
 use super::census::Census;
+use super::disks::disks;
 use super::new_disk::{self, NewDisk, eventually};
 use super::sites::Sites;
-use crate::scenario::{Cluster, Failure, LastDisk, disks, on_node};
+use crate::failure::Failure;
+use crate::plan::LastDisk;
+use crate::view::ReadOnlyCluster;
+use crate::view::asking::on_node;
 use crate::world::World;
 
 const ORACLE: &str = "placement";
@@ -49,7 +53,7 @@ type Placements = BTreeMap<ContainerId, Placement>;
 /// A member stands where another one would suit the policy better, or a node does not know the others as they are.
 pub async fn check(
     world: &World,
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     last: Option<&LastDisk>,
 ) -> Result<(), Failure> {
     let Some(last) = last else {
@@ -99,7 +103,7 @@ fn within(hosts: &Hosts, sites: &Sites) -> Hosts {
 /// Has a node drain that holds some of `disk`, and judges who takes its place.
 async fn replace(
     world: &World,
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     disk: &DiskRecord,
     mut hosts: Hosts,
     placed: &Placements,
@@ -123,7 +127,7 @@ async fn replace(
 
 /// The nodes that run, once each of them knows them all as they are, and nobody else as up: members are chosen by what the
 /// leader of a shard knows.
-async fn known_hosts(world: &World, cluster: &Cluster) -> Result<Hosts, Failure> {
+async fn known_hosts(world: &World, cluster: &ReadOnlyCluster) -> Result<Hosts, Failure> {
     eventually(world, ORACLE, async || {
         let nodes = cluster.nodes();
         let host = |(index, node): &(_, hedgerow_node::Node)| {
@@ -201,7 +205,7 @@ fn known_to(topology: &Topology) -> Hosts {
 
 async fn set_draining(
     world: &World,
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     node: NodeId,
     draining: bool,
 ) -> Result<(), Failure> {
@@ -228,7 +232,7 @@ async fn set_draining(
 /// The placements of `disk` once `node` takes no new blobs of it.
 async fn placements_without(
     world: &World,
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     disk: &DiskRecord,
     node: NodeId,
 ) -> Result<Placements, Failure> {
@@ -274,7 +278,7 @@ fn misplaced(container: ContainerId, policy: &Policy, placement: &Placement, why
 }
 
 /// The topology, if every node knows that the default rule prefers different racks.
-fn topology_with_rack_preference(cluster: &Cluster) -> Option<Topology> {
+fn topology_with_rack_preference(cluster: &ReadOnlyCluster) -> Option<Topology> {
     let nodes = cluster.nodes();
     let views = Vec::from_iter(
         nodes

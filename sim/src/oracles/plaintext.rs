@@ -6,7 +6,8 @@
 use hedgerow_env::BlobName;
 use hedgerow_protocol::{BlobHeader, DiskRecord, Encryption, SEAL_BYTES, UnitEncoding};
 
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 use crate::world::World;
 
 const ORACLE: &str = "plaintext";
@@ -23,7 +24,7 @@ pub(crate) fn check_exposure(world: &World) -> Result<(), Failure> {
 
 /// Examines every copy of `blob`, if its disk is encrypted.
 pub(super) async fn check_blob(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     disks: &[DiskRecord],
     blob: BlobName,
 ) -> Result<(), Failure> {

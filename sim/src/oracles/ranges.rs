@@ -17,7 +17,9 @@ use hedgerow_proxy::{IoError, RowCipher};
 use super::census::ASK_TIMEOUT;
 use super::images::joined;
 use super::{history, map};
-use crate::scenario::{Cluster, Failure, on_node};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
+use crate::view::asking::on_node;
 
 /// Bytes of a block of the map.
 const BLOCK_BYTES: u64 = 512;
@@ -41,7 +43,7 @@ pub(crate) struct Survey {
 }
 
 /// Every bucket that is not deleted.
-pub(crate) async fn buckets(cluster: &Cluster) -> Result<Vec<BucketEntry>, String> {
+pub(crate) async fn buckets(cluster: &ReadOnlyCluster) -> Result<Vec<BucketEntry>, String> {
     let query = RootQuery::Buckets(BucketQuery::Page {
         tenant: None,
         after: String::new(),
@@ -60,7 +62,7 @@ pub(crate) async fn buckets(cluster: &Cluster) -> Result<Vec<BucketEntry>, Strin
 impl Survey {
     /// Fails, with the reason, if a group does not answer or the rows change meanwhile.
     pub(crate) async fn take(
-        cluster: &Cluster,
+        cluster: &ReadOnlyCluster,
         bucket: &BucketEntry,
         snapshot: Option<String>,
     ) -> Result<Self, String> {
@@ -122,7 +124,7 @@ impl Survey {
 /// Oracle `file-rows`: the rows of a share, or of a snapshot of it, are consistent, give no range to two
 /// files, and name no hole. The inner error says what is yet to be freed, or why nothing was read.
 pub(crate) async fn audit_share(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     share: &str,
     snapshot: Option<String>,
 ) -> Result<Result<(), String>, Failure> {
@@ -158,7 +160,7 @@ pub(crate) async fn audit_share(
 
 /// The label, unsealed rows and mapped ranges of a disk or snapshot, while its rows stood still.
 async fn read(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     disk: &str,
     snapshot: Option<String>,
     partitions: u32,
@@ -186,7 +188,11 @@ async fn read(
     Ok((label, rows, mapped))
 }
 
-async fn rows(cluster: &Cluster, source: &ReadSource, partitions: u32) -> Result<Rows, String> {
+async fn rows(
+    cluster: &ReadOnlyCluster,
+    source: &ReadSource,
+    partitions: u32,
+) -> Result<Rows, String> {
     let mut rows = Rows::new();
     for container in (0..partitions).map(|index| map::container(&source.disk, index)) {
         let (mut own, mut next) = (Vec::new(), Some(Bytes::new()));
@@ -217,7 +223,7 @@ async fn rows(cluster: &Cluster, source: &ReadSource, partitions: u32) -> Result
 
 /// Takes the seals off an encrypted disk's rows. One that lacks its seal fails.
 async fn open(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     source: &ReadSource,
     rows: &mut Rows,
     open_row: OpenRow,
@@ -247,7 +253,7 @@ async fn open(
 }
 
 /// What reads as data through the views of `source`, be it inherited or not.
-async fn mapped(cluster: &Cluster, source: &ReadSource) -> Result<Ranges, String> {
+async fn mapped(cluster: &ReadOnlyCluster, source: &ReadSource) -> Result<Ranges, String> {
     let users: Vec<_> = source.chain.iter().map(|view| view.disk).collect();
     let mut ranges = Vec::new();
     for container in map::used_containers(cluster, &source.disk, &users).await? {

@@ -18,7 +18,8 @@ use hedgerow_protocol::{DiskRecord, DomainId, Pin, ROOT_GROUP, RootAnswer, RootQ
 
 use super::census::{Census, leader, read_replica};
 use super::new_disk::eventually;
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 
 const ORACLE: &str = "references";
 
@@ -33,7 +34,11 @@ pub(crate) struct References {
 impl References {
     /// Judges `seen`, which comes from replicas that may lag. A reference that lacks its pin at two
     /// looks is checked at the leaders.
-    pub(crate) async fn look(&self, cluster: &Cluster, seen: &Shared) -> Result<(), Failure> {
+    pub(crate) async fn look(
+        &self,
+        cluster: &ReadOnlyCluster,
+        seen: &Shared,
+    ) -> Result<(), Failure> {
         self.is_on
             .fetch_or(!seen.domains.is_empty(), Ordering::Relaxed);
         let now: BTreeSet<Pin> = unpinned(seen, seen).collect();
@@ -52,7 +57,7 @@ impl References {
     /// Waits until pins and references are the same.
     pub(crate) async fn check(
         &self,
-        cluster: &Cluster,
+        cluster: &ReadOnlyCluster,
         disks: &[DiskRecord],
     ) -> Result<(), Failure> {
         let has_any = disks.iter().any(|disk| disk.policy.deduplication);
@@ -81,7 +86,7 @@ fn unpinned<'a>(referring: &'a Shared, pinning: &'a Shared) -> impl Iterator<Ite
 
 /// Shards are read one after the other. A reference that is gone never returns, so one that is there
 /// in the first and the third reading was there throughout the second.
-async fn none_freed_early(cluster: &Cluster) -> Result<(), Failure> {
+async fn none_freed_early(cluster: &ReadOnlyCluster) -> Result<(), Failure> {
     let mut readings = Vec::new();
     for _ in 0..3 {
         let Ok(shards) = Shards::read(cluster).await else {
@@ -153,7 +158,7 @@ struct Shards {
 
 impl Shards {
     /// Fails, with the reason, while a group has no leader or a shard is being split.
-    async fn read(cluster: &Cluster) -> Result<Self, String> {
+    async fn read(cluster: &ReadOnlyCluster) -> Result<Self, String> {
         let (_, root) = leader(cluster, ROOT_GROUP).await?;
         let table = read_replica(cluster, &*root, |view| {
             let split = query::answer(view, &RootQuery::Split).ok()?;
@@ -179,7 +184,7 @@ impl Shards {
         })
     }
 
-    fn remember(&self, cluster: &Cluster) -> bool {
+    fn remember(&self, cluster: &ReadOnlyCluster) -> bool {
         let mut shards = self.table.shards.iter();
         shards.all(|shard| cluster.remembers(shard.group))
     }

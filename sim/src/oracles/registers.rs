@@ -13,7 +13,7 @@ use hedgerow_jepsen::check::{Model, Verdict};
 use hedgerow_jepsen::history::{Call, Ending, Value};
 
 use super::ticks::Ticks;
-use crate::scenario::Failure;
+use crate::failure::Failure;
 
 const ORACLE: &str = "registers";
 pub(crate) const RESERVATIONS: &str = "reservations";

@@ -13,7 +13,9 @@ use hedgerow_protocol::{GroupRecord, Roles, ShardTable};
 
 use super::losses::Losses;
 use super::{census, voters};
-use crate::scenario::{Cluster, Failure, Plan};
+use crate::failure::Failure;
+use crate::plan::Plan;
+use crate::view::ReadOnlyCluster;
 use crate::world::{NodeIndex, World};
 
 const ORACLE: &str = "replicas";
@@ -60,7 +62,10 @@ pub(super) async fn contents(replica: &dyn GroupReplica) -> Option<(u64, Content
 ///
 /// # Errors
 /// A replica was given up for lost, or its state was damaged, though nothing had happened to its disk.
-pub fn check_losses(errors: &[(NodeIndex, String)], cluster: &Cluster) -> Result<(), Failure> {
+pub fn check_losses(
+    errors: &[(NodeIndex, String)],
+    cluster: &ReadOnlyCluster,
+) -> Result<(), Failure> {
     let is_lost = |(node, text): &&(NodeIndex, String)| {
         // A disk that fails reads for a minute is not sound, whatever it holds.
         let is_unreadable = text.contains("could not be read for ");
@@ -88,7 +93,7 @@ pub fn check_losses(errors: &[(NodeIndex, String)], cluster: &Cluster) -> Result
 /// Two replicas at one index differ; or some member lags, is damaged or does not run for too long.
 pub async fn check_groups(
     world: &World,
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     lost_disks: usize,
 ) -> Result<(), Failure> {
     let timeout = timeout(cluster.plan());
@@ -138,7 +143,7 @@ pub(crate) fn records(table: ShardTable) -> Vec<GroupRecord> {
     records
 }
 
-fn groups(cluster: &Cluster) -> BTreeSet<GroupId> {
+fn groups(cluster: &ReadOnlyCluster) -> BTreeSet<GroupId> {
     let nodes = cluster.nodes().into_iter();
     nodes
         .flat_map(|(_, node)| records(node.groups().directory().table()))
@@ -146,7 +151,7 @@ fn groups(cluster: &Cluster) -> BTreeSet<GroupId> {
         .collect()
 }
 
-fn members_wanted(cluster: &Cluster) -> usize {
+fn members_wanted(cluster: &ReadOnlyCluster) -> usize {
     let running = cluster.nodes().into_iter().map(|(index, _)| index);
     let voters = running.filter(|index| cluster.plan().roles(*index).contains(Roles::PAGES));
     let places = Vec::from_iter(voters.map(|index| census::place(cluster, index)));
@@ -155,7 +160,7 @@ fn members_wanted(cluster: &Cluster) -> usize {
 
 /// None: all members stand at one index and are equal. Else: why they cannot be compared yet.
 async fn compare(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     group: GroupId,
     lost_disks: usize,
 ) -> Result<Option<String>, Failure> {

@@ -8,7 +8,8 @@ use hedgerow_protocol::{DiskReplication, ReplicationReport};
 use super::census::{ASK_TIMEOUT, Census, host_of};
 use super::coding::{takes_blobs, target_of};
 use super::replication::{is_blocked, is_ideal, is_spread};
-use crate::scenario::{Cluster, on_node};
+use crate::view::ReadOnlyCluster;
+use crate::view::asking::on_node;
 
 /// The figures of one disk that are compared.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -20,7 +21,7 @@ struct Figures {
 }
 
 /// Asks every shard, and says where the answers differ from `census`, which is at rest.
-pub(crate) async fn check(cluster: &Cluster, census: &Census) -> Result<(), String> {
+pub(crate) async fn check(cluster: &ReadOnlyCluster, census: &Census) -> Result<(), String> {
     let (_, node) = cluster.nodes().into_iter().next().ok_or("no node runs")?;
     let mut reports = Vec::new();
     for shard in census.table.distinct() {

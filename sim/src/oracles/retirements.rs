@@ -14,7 +14,8 @@ use hedgerow_protocol::{ClusterView, Liveness};
 use super::openings::held;
 use super::place::holders;
 use super::stripes;
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 
 const ORACLE: &str = "retirements";
 
@@ -26,7 +27,7 @@ struct Stores {
 }
 
 impl Stores {
-    fn of(cluster: &Cluster, views: &[ClusterView]) -> Self {
+    fn of(cluster: &ReadOnlyCluster, views: &[ClusterView]) -> Self {
         let is_up = |view: &ClusterView, store| view.store_liveness(store) == Liveness::Up;
         let mut live = BTreeSet::new();
         for (index, node) in cluster.nodes() {
@@ -60,7 +61,7 @@ pub(crate) struct Retirements {
 
 impl Retirements {
     /// Compares the shards with the last look.
-    pub(crate) async fn look(&mut self, cluster: &Cluster) -> Result<(), Failure> {
+    pub(crate) async fn look(&mut self, cluster: &ReadOnlyCluster) -> Result<(), Failure> {
         let nodes = cluster.nodes().into_iter();
         let views: Vec<ClusterView> = nodes
             .map(|(_, node)| node.groups().directory().view())
@@ -74,7 +75,7 @@ impl Retirements {
         let stores = self.stores.and(&before.stores);
         let is_shared = cluster.plan().policy.deduplication;
         let fewest =
-            |blob: &Held| (cluster.asked_copies()).of(blob.name.container.family, is_shared);
+            |blob: &Held| cluster.fewest_asked_copies(blob.name.container.family, is_shared);
         let tables = cluster.nodes().into_iter();
         let tables = tables.map(|(_, node)| node.groups().directory().table());
         let table = tables.max_by_key(|table| table.epoch).unwrap_or_default();

@@ -2,7 +2,7 @@
 //! that the table names for it, and in no other. A disk that has a floor in one shard has one in all of them. (It
 //! may be higher in one: a shard is told the disk's generation of the moment, not that which it waits for.)
 //!
-//! Does not: count floors where a voter may have forgotten one ([`electorates`](super::electorates)).
+//! Does not: count floors where a voter may have forgotten one ([`electorates`](crate::view::electorates)).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,9 @@ use hedgerow_pages::shard::{inspect, moving};
 use hedgerow_protocol::{ROOT_GROUP, RootAnswer, RootQuery, ShardTable};
 
 use super::replicas::contents;
-use crate::scenario::{Cluster, Failure, on_node};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
+use crate::view::asking::on_node;
 use crate::world::World;
 
 /// Of each shard, by the first of its replicas: the disks that have a floor.
@@ -28,7 +30,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// A split does not end, or a row stays in another shard than the table's.
-pub async fn check(world: &World, cluster: &Cluster) -> Result<(), Failure> {
+pub async fn check(world: &World, cluster: &ReadOnlyCluster) -> Result<(), Failure> {
     // Replicas may yet have to apply what their leaders have.
     let give_up_ns = world.now_ns() + u64::try_from(TIMEOUT.as_nanos()).expect("a minute");
     loop {
@@ -45,7 +47,7 @@ pub async fn check(world: &World, cluster: &Cluster) -> Result<(), Failure> {
 }
 
 /// A row that is in another shard than the table's.
-async fn astray(cluster: &Cluster, table: &ShardTable) -> Result<Option<String>, Failure> {
+async fn astray(cluster: &ReadOnlyCluster, table: &ShardTable) -> Result<Option<String>, Failure> {
     let mut floors = Floors::new();
     for (index, node) in cluster.nodes() {
         for replica in node.replicas() {
@@ -102,7 +104,7 @@ fn unlike(floors: &Floors) -> Option<String> {
 }
 
 /// The table, once no split is under way.
-async fn ended(world: &World, cluster: &Cluster) -> Result<ShardTable, Failure> {
+async fn ended(world: &World, cluster: &ReadOnlyCluster) -> Result<ShardTable, Failure> {
     let give_up_ns = world.now_ns() + u64::try_from(TIMEOUT.as_nanos()).expect("a minute");
     let mut last = String::from("no node runs");
     while world.now_ns() < give_up_ns {

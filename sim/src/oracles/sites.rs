@@ -9,7 +9,7 @@ use hedgerow_protocol::{
     DiskEntry, ROOT_GROUP, RootAnswer, RootQuery, SnapshotAnswer, SnapshotQuery,
 };
 
-use crate::scenario::Cluster;
+use crate::view::ReadOnlyCluster;
 
 /// A replica that is paused or stopped never answers.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -20,7 +20,7 @@ pub(crate) struct Sites(pub(crate) Vec<String>);
 
 impl Sites {
     /// Reads them from the most advanced replica of the root that answers, so no quorum is needed.
-    pub(crate) async fn of(cluster: &Cluster, disk: &str) -> Self {
+    pub(crate) async fn of(cluster: &ReadOnlyCluster, disk: &str) -> Self {
         let nodes = cluster.nodes().into_iter();
         let mut replicas: Vec<_> = nodes.flat_map(|(_, node)| node.replicas()).collect();
         replicas.retain(|replica| replica.group() == ROOT_GROUP);

@@ -13,7 +13,8 @@ use hedgerow_protocol::{ROOT_GROUP, StagedRange, Unrecovered, range_quorum};
 use hedgerow_proxy::StagingStep;
 
 use super::new_disk::eventually;
-use crate::scenario::{Cluster, Failure};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
 use crate::world::{Left, World};
 
 pub(crate) const ORACLE: &str = "staging";
@@ -87,12 +88,12 @@ impl Seen {
 }
 
 /// Whether the nodes of this run open write logs. Where they do not, no shard is asked anything.
-pub(crate) fn is_on(cluster: &Cluster) -> bool {
+pub(crate) fn is_on(cluster: &ReadOnlyCluster) -> bool {
     (cluster.plan().tuning).is_some_and(|tuning| tuning.parallel_commits)
 }
 
 /// Waits until no leader has an open range.
-pub(crate) async fn await_closed(world: &World, cluster: &Cluster) -> Result<(), Failure> {
+pub(crate) async fn await_closed(world: &World, cluster: &ReadOnlyCluster) -> Result<(), Failure> {
     eventually(world, ORACLE, async || {
         let nodes = cluster.nodes().into_iter();
         for replica in nodes.flat_map(|(_, node)| node.replicas()) {

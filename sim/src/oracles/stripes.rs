@@ -12,7 +12,7 @@ use hedgerow_protocol::{Location, Placement, PlacementRule, ROOT_GROUP};
 
 use super::census::read_replica;
 use super::openings::leads;
-use crate::scenario::Cluster;
+use crate::view::ReadOnlyCluster;
 
 /// The scheme of a companion, and the failure domains that it is spread over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +97,10 @@ pub(crate) fn undecodable(
 }
 
 /// The companions of one replica; none if it does not answer.
-pub(crate) async fn of_replica(cluster: &Cluster, replica: &dyn GroupReplica) -> Vec<Companion> {
+pub(crate) async fn of_replica(
+    cluster: &ReadOnlyCluster,
+    replica: &dyn GroupReplica,
+) -> Vec<Companion> {
     if !cluster.plan().has_erasure() || replica.group() == ROOT_GROUP {
         return Vec::new();
     }
@@ -106,7 +109,7 @@ pub(crate) async fn of_replica(cluster: &Cluster, replica: &dyn GroupReplica) ->
 }
 
 /// The companions of the shards whose leaders a majority confirms.
-pub(crate) async fn of_leaders(cluster: &Cluster) -> Vec<Companion> {
+pub(crate) async fn of_leaders(cluster: &ReadOnlyCluster) -> Vec<Companion> {
     let mut companions = Vec::new();
     for (_, node) in cluster.nodes() {
         for replica in node.replicas() {

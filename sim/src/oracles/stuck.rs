@@ -8,7 +8,8 @@ use hedgerow_protocol::{NodeState, ROOT_GROUP};
 
 use super::census::Census;
 use super::place;
-use crate::scenario::{Cluster, Failure, FailureKind};
+use crate::failure::{Failure, FailureKind};
+use crate::view::ReadOnlyCluster;
 use crate::words::{listed, plain};
 
 /// What the line that names the job begins with.
@@ -129,7 +130,7 @@ impl Job {
 
 /// `verdict`, which names the job if it is a stall.
 pub(crate) async fn explained<T>(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     verdict: Result<T, Failure>,
 ) -> Result<T, Failure> {
     match verdict {
@@ -141,7 +142,7 @@ pub(crate) async fn explained<T>(
 }
 
 /// `failure`, with a line on the job that it waited for, if it waited for one.
-pub(crate) async fn with_job(cluster: &Cluster, mut failure: Failure) -> Failure {
+pub(crate) async fn with_job(cluster: &ReadOnlyCluster, mut failure: Failure) -> Failure {
     let Some(job) = Job::awaited_by(&failure) else {
         return failure;
     };
@@ -182,7 +183,7 @@ fn group_in(text: &str) -> Option<GroupId> {
 }
 
 /// Where the jobs of the leader of `group` run.
-fn leader(cluster: &Cluster, group: GroupId) -> String {
+fn leader(cluster: &ReadOnlyCluster, group: GroupId) -> String {
     let mut nodes = cluster.nodes();
     nodes.retain(|(_, node)| {
         let mut replicas = node.replicas().into_iter();
@@ -198,7 +199,7 @@ fn leader(cluster: &Cluster, group: GroupId) -> String {
     }
 }
 
-fn leaders(cluster: &Cluster) -> String {
+fn leaders(cluster: &ReadOnlyCluster) -> String {
     let first = cluster.nodes().into_iter().next();
     let shards = first.map(|(_, node)| node.groups().directory().shards());
     let leaders = shards.into_iter().flatten().map(|it| leader(cluster, it));
@@ -206,7 +207,7 @@ fn leaders(cluster: &Cluster) -> String {
 }
 
 /// The leader of the container's shard, and the disk's holder if that does the work.
-fn workers(cluster: &Cluster, job: Job, container: ContainerId) -> String {
+fn workers(cluster: &ReadOnlyCluster, job: Job, container: ContainerId) -> String {
     let mut nodes = cluster.nodes();
     let shard = (nodes.iter()).find_map(|(_, node)| node.groups().directory().shard_of(container));
     let leader = shard.map_or_else(|| "on no node".to_owned(), |it| leader(cluster, it));
@@ -224,7 +225,7 @@ fn workers(cluster: &Cluster, job: Job, container: ContainerId) -> String {
 }
 
 /// The first member that lacks a blob, and that blob. The story then follows the blob.
-async fn lacking(cluster: &Cluster, container: Option<ContainerId>) -> String {
+async fn lacking(cluster: &ReadOnlyCluster, container: Option<ContainerId>) -> String {
     let census = match Census::take(cluster).await {
         Ok(census) => census,
         Err(why) => return format!("of a store that cannot be named: {why}"),
@@ -248,7 +249,7 @@ async fn lacking(cluster: &Cluster, container: Option<ContainerId>) -> String {
 }
 
 /// `None` unless a node is still being drained.
-fn draining(cluster: &Cluster) -> Option<String> {
+fn draining(cluster: &ReadOnlyCluster) -> Option<String> {
     let nodes = cluster.nodes();
     let views = nodes
         .iter()

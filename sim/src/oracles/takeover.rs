@@ -16,7 +16,9 @@ use hedgerow_proxy::{AttachError, OperationTag, Proxy};
 
 use super::new_disk::{NewDisk, eventually};
 use super::{garbage, map};
-use crate::scenario::{Cluster, Failure, on_node};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
+use crate::view::asking::on_node;
 use crate::world::World;
 
 const ORACLE: &str = "takeover";
@@ -33,7 +35,11 @@ const PASS_MICROSECONDS: u64 = 60_000;
 ///
 /// # Errors
 /// A client was refused, fenced or given wrong data, or garbage or a compactor's fence stays.
-pub async fn check(world: &World, cluster: &Cluster, lost_disks: usize) -> Result<(), Failure> {
+pub async fn check(
+    world: &World,
+    cluster: &ReadOnlyCluster,
+    lost_disks: usize,
+) -> Result<(), Failure> {
     let mut random = world.random(ORACLE);
     let nodes = cluster.nodes().into_iter().map(|(_, node)| node);
     let proxies: Vec<(Node, Proxy)> = nodes
@@ -140,7 +146,7 @@ async fn use_disk(proxy: Proxy, round: u8) -> Result<(), Failure> {
 }
 
 /// Whether no leader's replica admits a compactor to `container`.
-async fn no_compactor(cluster: &Cluster, container: ContainerId) -> Result<(), String> {
+async fn no_compactor(cluster: &ReadOnlyCluster, container: ContainerId) -> Result<(), String> {
     for (_, node) in cluster.nodes() {
         for replica in node.replicas() {
             if replica.group() == ROOT_GROUP || !replica.leadership().is_leader {

@@ -13,7 +13,9 @@ use hedgerow_proxy::{OperationTag, Proxy};
 
 use super::census::{ASK_TIMEOUT, Census, Host, host_of};
 use super::new_disk::{CONTAINER_BYTES, NewDisk, eventually};
-use crate::scenario::{Cluster, Failure, on_node};
+use crate::failure::Failure;
+use crate::view::ReadOnlyCluster;
+use crate::view::asking::on_node;
 use crate::world::World;
 
 const ORACLE: &str = "tiers";
@@ -38,11 +40,15 @@ const STILL: TierSettings = TierSettings {
 ///
 /// # Errors
 /// The root does not take the settings.
-pub(crate) async fn hold_still(world: &World, cluster: &Cluster) -> Result<(), Failure> {
+pub(crate) async fn hold_still(world: &World, cluster: &ReadOnlyCluster) -> Result<(), Failure> {
     configure(world, cluster, STILL).await
 }
 
-async fn configure(world: &World, cluster: &Cluster, tiers: TierSettings) -> Result<(), Failure> {
+async fn configure(
+    world: &World,
+    cluster: &ReadOnlyCluster,
+    tiers: TierSettings,
+) -> Result<(), Failure> {
     eventually(world, ORACLE, async || {
         for (_, node) in cluster.nodes() {
             let groups = node.groups().clone();
@@ -67,7 +73,7 @@ async fn configure(world: &World, cluster: &Cluster, tiers: TierSettings) -> Res
 ///
 /// # Errors
 /// A container starts or stays on the wrong tier, or reads wrong.
-pub(crate) async fn check(world: &World, cluster: &Cluster) -> Result<(), Failure> {
+pub(crate) async fn check(world: &World, cluster: &ReadOnlyCluster) -> Result<(), Failure> {
     let census = eventually(world, ORACLE, async || Census::take(cluster).await).await?;
     let (flash, hdd) = (nodes_with(&census, Flash), nodes_with(&census, Hdd));
     let mut nodes = cluster.nodes().into_iter();
@@ -140,7 +146,7 @@ async fn burst(world: &World, (node, proxy): &(Node, Proxy), first: u64) -> Resu
 
 /// Whether every member of each container is on the kind of pool that is `expected` of it.
 async fn expect(
-    cluster: &Cluster,
+    cluster: &ReadOnlyCluster,
     disk: VirtualDiskId,
     expected: [Residence; 4],
 ) -> Result<(), String> {

@@ -14,7 +14,7 @@ use super::time::Time;
 /// The tables that a file has at most once.
 const SINGLE_TABLES: [&str; 3] = ["cluster", "disk", "workload"];
 /// Those that it may repeat.
-const REPEATED_TABLES: [&str; 5] = ["site", "latency", "other_disk", "move", "fault"];
+const REPEATED_TABLES: [&str; 6] = ["site", "latency", "other_disk", "move", "drain", "fault"];
 /// The parser's words for what people often get wrong, and those of the manual.
 const WORDS: [(&str, &str); 9] = [
     ("expected i64", "expected a whole number, without quotes"),
@@ -59,6 +59,8 @@ pub(super) struct Document {
     pub(super) workload: Workload,
     #[serde(default, rename = "move")]
     pub(super) moves: Vec<Move>,
+    #[serde(default, rename = "drain")]
+    pub(super) drains: Vec<Drain>,
     #[serde(default, rename = "fault")]
     pub(super) faults: Vec<Fault>,
 }
@@ -137,6 +139,7 @@ pub(super) struct Workload {
     pub(super) clients: Key<i64>,
     pub(super) initiators: Key<i64>,
     pub(super) pause: Key<Time>,
+    pub(super) stall_max: Key<Time>,
     #[serde(default)]
     pub(super) also: Vec<Spanned<Extra>>,
 }
@@ -159,6 +162,13 @@ pub(super) enum Extra {
 pub(super) struct Move {
     pub(super) at: Spanned<Time>,
     pub(super) to: Spanned<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Drain {
+    pub(super) at: Spanned<Time>,
+    pub(super) target: Spanned<String>,
 }
 
 #[derive(Debug, Deserialize)]

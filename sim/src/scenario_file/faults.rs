@@ -7,15 +7,14 @@ use std::time::Duration;
 use hedgerow_env::Phase;
 use toml::Spanned;
 
-use crate::scenario::Plan;
+use super::document::{Fault, Key, Kind};
+use super::time::Time;
+use super::{Mistake, number, sites};
+use crate::plan::Plan;
 use crate::world::{
     Crash, DiskFaults, DiskIndex, FaultAction, FaultNumber, LinkRules, LinkState, NodeIndex,
     REBUILD, TimedFault, event_named,
 };
-
-use super::document::{Fault, Key, Kind};
-use super::time::Time;
-use super::{Mistake, number, sites};
 
 /// A fault of links stands on each of them, and their number grows with the square of the nodes.
 const ACTIONS_MAX: usize = 20_000;

@@ -11,15 +11,21 @@ mod time;
 mod workload;
 
 use std::path::Path;
+use std::time::Duration;
 
 use toml::Spanned;
 
-use crate::scenario::survival::Survival;
-use crate::scenario::{CODED, Failure, Plan, Script, UNSTRUCK, unstruck_names_of};
-use crate::tape::{self, Tape};
-use crate::world::TimedFault;
-
 use self::document::Document;
+use crate::failure::Failure;
+use crate::operators::actions::DRAINED;
+use crate::operators::erasure::CODED;
+use crate::plan::survival::Survival;
+use crate::plan::{Plan, Script};
+use crate::run::UNSTRUCK;
+use crate::run::missed_faults::names_of as unstruck_names_of;
+use crate::tape::{self, Tape};
+use crate::workloads::journal::FAULTS;
+use crate::world::TimedFault;
 
 /// Far above any scenario within the other limits.
 const BYTES_MAX: u64 = 1 << 20;
@@ -167,6 +173,21 @@ impl ScenarioFile {
             true => "erasure coding: data was coded before the faults ended",
             false => "erasure coding: no coded data was seen before the faults ended",
         })
+    }
+
+    /// When each drain of a run with these `stages` ended, counted like the file's times.
+    #[must_use]
+    pub fn drains(stages: &[(u64, &str)]) -> Vec<String> {
+        let times_of = |wanted| {
+            stages
+                .iter()
+                .filter(move |it| it.1 == wanted)
+                .map(|it| it.0)
+        };
+        let began_ns = times_of(FAULTS).next().unwrap_or_default();
+        let seconds = |at_ns| Duration::from_nanos(at_ns - began_ns).as_secs_f64();
+        let line = |at_ns| format!("drain: a node was empty at {:.1} s", seconds(at_ns));
+        times_of(DRAINED).map(line).collect()
     }
 
     /// The scenario in words, with the numbers of its nodes.

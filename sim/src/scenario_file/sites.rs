@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use toml::Spanned;
 
-use crate::scenario::{Layout, Place, Plan};
-use crate::tape::NODES_MAX;
-use crate::world::{Latency, NodeIndex, SiteLatency};
-
 use super::document::{self, Document, Site};
 use super::{Mistake, number};
+use crate::plan::{Layout, Place, Plan};
+use crate::tape::NODES_MAX;
+use crate::world::{Latency, NodeIndex, SiteLatency};
 
 /// Names label the rows of a timeline.
 const NAME_CHARACTERS_MAX: usize = 40;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use crate::run::run_plan;
 use crate::shrink::Edit;
-use crate::world::{Crash, FaultAction, NodeIndex, NodeSpec, WorldConfig, run_in_world};
+use crate::world::{Crash, FaultAction, NodeIndex, NodeSpec, Recording, WorldConfig, run_in_world};
 
 use super::time::Time;
 use super::*;
@@ -287,4 +288,46 @@ fn a_run_says_whether_it_coded_data_only_if_the_file_asks_for_coding() {
     );
     assert!(coded.coding(&[]).unwrap().contains("no coded data"));
     assert_eq!(parse("").unwrap().coding(&[]), None);
+}
+
+#[test]
+fn drives_drains_and_bounds_that_cannot_be_met_are_refused() {
+    let drain = "[[drain]]; at = '1s'; target = 'node 1'";
+    for (keys, said) in [
+        (
+            "[cluster]; drives = 65",
+            "line 8: `drives` is 1 to 64, not 65",
+        ),
+        (
+            "[workload]; pause = '1s'; stall_max = '1s'",
+            "line 9: `stall_max` is at least",
+        ),
+        (
+            "[[drain]]; at = '1s'; target = 'site a'",
+            "line 9: the disks need 3 nodes",
+        ),
+        (
+            &format!("{drain}; {drain}"),
+            "line 12: node 1 drains already",
+        ),
+    ] {
+        let text = parse(keys).unwrap_err().to_string();
+        assert!(text.starts_with(said), "{text}");
+    }
+}
+
+#[test]
+fn a_bound_on_stalls_fails_a_run_that_passes_without_it() {
+    let run = |bound: &str| {
+        let text = format!(
+            "duration = '9s'\n[[site]]\nname = 'a'\nnodes = 3\n[disk]\ncontainers = 1\n\
+             [workload]\n{bound}\n[[fault]]\nkind = 'pause'\ntarget = 'node 1, node 2'\n\
+             at = '4s'\nfor = '3s'"
+        );
+        let plan = ScenarioFile::parse(text.as_bytes()).unwrap().plan(0);
+        run_plan(&plan, Recording::HashOnly, false).verdict
+    };
+    assert_eq!(run("stall_max = '20s'"), Ok(()));
+    let failure = run("stall_max = '2s'").unwrap_err();
+    assert_eq!(failure.oracle, "stall", "{failure:?}");
 }

@@ -2,23 +2,22 @@
 //!
 //! Invariant: what the cluster cannot hold is refused here, since a run would leave it out silently.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hedgerow_env::Scheme;
 use hedgerow_protocol::{Location, Policy, REBUILD_AFTER_MS, REPLICATION_FACTOR_MAX};
 use toml::Spanned;
 
-use crate::oracles::stripes::Spread;
-use crate::scenario::{
-    Move, OTHER_DISKS_MAX, OperatorAction, OperatorOp, Plan, SettingsEdit, with_large_blobs,
-};
-use crate::tape::{POOLS_MAX, SAFETY_S_MAX};
-use crate::world::NodeIndex;
-
-use super::document::{Cluster, Disk, Document, Extra, Key, Workload};
+use super::document::{Cluster, Disk, Document, Drain, Extra, Key, Workload};
 use super::faults::within_run;
 use super::time::Time;
 use super::{Mistake, number, sites};
+use crate::oracles::stripes::Spread;
+use crate::plan::large_io::with_large_blobs;
+use crate::plan::{Move, OTHER_DISKS_MAX, OperatorAction, OperatorOp, Plan, SettingsEdit};
+use crate::tape::{POOLS_MAX, SAFETY_S_MAX};
+use crate::world::NodeIndex;
 
 const DURATION_DEFAULT: Duration = Duration::from_secs(30);
 const PAUSE_DEFAULT: Duration = Duration::from_millis(100);
@@ -32,6 +31,8 @@ const CONTAINERS_MAX: u32 = 128;
 const BLOCKS_AT_A_BORDER: u64 = 3;
 /// More clients on the same few blocks make histories that the checker cannot decide.
 const CLIENTS_MAX: u32 = 8;
+/// Stalls are measured in steps of 50 ms.
+const STALL_MAX_MIN: Duration = Duration::from_millis(200);
 const SHARDS_MAX: u32 = 16;
 /// The workloads of `also` make disks with several copies, and use several gateways.
 const EXTRA_NODES_MIN: u16 = 3;
@@ -52,6 +53,7 @@ pub(super) fn add_to(plan: &mut Plan, document: &Document) -> Result<(), Mistake
             .push(Move::of_released(at_ns, node(plan, &one.to)?));
     }
     plan.moves.sort_by_key(|one| one.at_ns);
+    add_drains(plan, &document.drains)?;
     plan.use_production_tuning();
     Ok(())
 }
@@ -215,6 +217,14 @@ fn add_clients(plan: &mut Plan, workload: &Workload) -> Result<(), Mistake> {
         [0, CLIENTS_MAX],
     )?;
     plan.pause = length("pause", &workload.pause, PAUSE_DEFAULT, PAUSE_MAX)?;
+    if let Some(given) = &workload.stall_max {
+        let (bound, least) = (given.get_ref().0, (2 * plan.pause).max(STALL_MAX_MIN));
+        if bound < least {
+            let reason = format!("`stall_max` is at least {STALL_MAX_MIN:?}, and twice `pause`");
+            return Err(Mistake::at(given, reason));
+        }
+        plan.stall_max = Some(bound);
+    }
     for extra in &workload.also {
         if plan.nodes < EXTRA_NODES_MIN {
             let reason = format!("the workloads of `also` need {EXTRA_NODES_MIN} nodes");
@@ -229,6 +239,33 @@ fn add_clients(plan: &mut Plan, workload: &Workload) -> Result<(), Mistake> {
             Extra::Files => plan.files = true,
             Extra::Clustered => plan.clustered = true,
             Extra::Management => plan.management = true,
+        }
+    }
+    Ok(())
+}
+
+fn add_drains(plan: &mut Plan, drains: &[Drain]) -> Result<(), Mistake> {
+    let others = plan.operators.iter().filter_map(OperatorAction::creates);
+    let copies = others.map(|(_, policy)| policy.replication_factor);
+    let copies = copies.fold(plan.policy.replication_factor, u8::max);
+    let width = plan.erasure.iter().map(|scheme| scheme.width()).max();
+    let needed = usize::from(copies).max(width.map_or(0, usize::from));
+    let mut drained = BTreeSet::new();
+    for Drain { at, target } in drains {
+        let at_ns = within_run(plan, at)?;
+        for node in sites::nodes(plan, target)? {
+            if !drained.insert(node) {
+                return Err(Mistake::at(
+                    target,
+                    format!("node {} drains already", node.0),
+                ));
+            }
+            plan.add_action(at_ns, OperatorOp::Empty { node });
+        }
+        let left = usize::from(plan.nodes) - drained.len();
+        if left < needed {
+            let reason = format!("the disks need {needed} nodes, and the drains leave {left}");
+            return Err(Mistake::at(target, reason));
         }
     }
     Ok(())

@@ -6,10 +6,9 @@
 //!
 //! Invariant: in the end the search that has got furthest goes on until it has nothing more to try.
 
-use crate::scenario::Script;
-
 use super::outcome::Outcome;
 use super::search::{Judgement, Search};
+use crate::plan::Script;
 
 /// Searches that are begun, at most.
 const ATTEMPTS: u64 = 8;

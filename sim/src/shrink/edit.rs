@@ -9,12 +9,11 @@ use std::ops::Range;
 
 use hedgerow_protocol::{Encryption, PlacementRule, Residence};
 
-use crate::scenario::{ClientId, ClientOperation, Flash, Op, Release, Script, Tunables};
-use crate::tape;
-use crate::world::{DiskIndex, FaultAction, NodeIndex, Strike, TimedFault};
-
 use super::episodes::{delete_orphans, episodes, gather};
 use super::{load, nodes, rules, times};
+use crate::plan::{ClientId, ClientOperation, Flash, Move, Op, Release, Script, Tunables};
+use crate::tape;
+use crate::world::{DiskIndex, FaultAction, NodeIndex, Strike, TimedFault};
 
 /// What is left out or made plainer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -458,7 +457,7 @@ fn only_listed(script: &mut Script, list: &[ClientOperation]) {
 fn stay_at(script: &mut Script, node: NodeIndex) {
     script.plan.moves.clear();
     if node != NodeIndex(0) {
-        let first = crate::scenario::Move::of_released(0, node);
+        let first = Move::of_released(0, node);
         script.plan.moves.push(first);
     }
     // Nobody has held the disk before.

@@ -8,14 +8,13 @@
 
 use std::time::Duration;
 
-use crate::scenario::{ClientId, ClientOperation, Op, Script};
-use crate::tape::PIECE_BYTES_MAX;
-use crate::world::NodeIndex;
-
 use super::edit::{Edit, Feature};
 use super::outcome::Outcome;
 use super::size::FEW_OPERATIONS;
 use super::times;
+use crate::plan::{ClientId, ClientOperation, Op, Script};
+use crate::tape::PIECE_BYTES_MAX;
+use crate::world::NodeIndex;
 
 /// The largest that a policy can have.
 const BLOCK_BYTES: u32 = 65_536;

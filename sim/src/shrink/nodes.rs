@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::scenario::{Incidents, Script};
+use crate::plan::{Incidents, Script};
 use crate::world::{FaultAction, FaultNumber, NodeIndex, Strike, TimedFault};
 
 /// How the simulated cluster names a node's first disk; the names of the others follow after a slash.

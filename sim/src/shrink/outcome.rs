@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::scenario::{ClientOperation, Report};
+use crate::plan::ClientOperation;
+use crate::run::Report;
 use crate::tape::Verdict;
 use crate::world::Strike;
 

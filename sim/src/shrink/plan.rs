@@ -8,14 +8,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::scenario::{ClientOperation, OperatorAction, Script};
-use crate::world::NodeIndex;
-
 use super::deletion::Deletion;
 use super::edit::{Edit, Feature, OpKind, countdown, covers};
 use super::episodes::{episodes, is_one_event};
 use super::outcome::Outcome;
 use super::{load, nodes, rules, times};
+use crate::plan::{ClientOperation, OperatorAction, Script};
+use crate::world::NodeIndex;
 
 /// A wait longer than this is worth cutting.
 const LONG_WAIT_NS: u64 = 400_000_000;

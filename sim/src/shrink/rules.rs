@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::scenario::Script;
+use crate::plan::Script;
 use crate::world::{DiskArea, DiskFaults, FaultAction, LinkRules};
 
 /// Takes every chance from an action; what it does for certain stays. True if it had any.

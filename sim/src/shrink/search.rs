@@ -8,13 +8,12 @@ use std::collections::BTreeSet;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::scenario::Script;
-use crate::tape::{OTHER_SEEDS, Verdict, other_seed};
-
 use super::edit::Edit;
 use super::outcome::Outcome;
 use super::plan::{PRELUDE, STEPS, Step, Walk, walk};
 use super::size::Size;
+use crate::plan::Script;
+use crate::tape::{OTHER_SEEDS, Verdict, other_seed};
 
 /// Later rounds try each edit under so many seeds at most: another order of ready tasks may show
 /// the failure where this one does not. The step of the nodes has as many in every round.

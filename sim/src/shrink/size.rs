@@ -4,10 +4,9 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::scenario::{OperatorAction, Script};
-
 use super::episodes::episodes;
 use super::outcome::Outcome;
+use crate::plan::{OperatorAction, Script};
 
 /// So many faults and operations can be read at one go.
 const FEW_FAULTS: usize = 4;
@@ -121,7 +120,7 @@ impl fmt::Display for Size {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::{Addition, Move, OperatorOp, Plan, Split};
+    use crate::plan::{Addition, Move, OperatorOp, Plan, Split};
     use crate::world::NodeIndex;
 
     #[test]

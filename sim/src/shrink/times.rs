@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::scenario::{OperatorOp, Script};
+use crate::plan::{OperatorOp, Script};
 
 /// One millisecond.
 const MILLISECOND_NS: u64 = 1_000_000;

@@ -11,9 +11,9 @@ use hedgerow_protocol::{
 
 use super::steps::{Kind, Steps, Weight};
 use super::surroundings::log;
-use crate::mirror::{OPERATION_LOG, RECORD_LOG, blocks_at};
-use crate::scenario::Report;
+use crate::run::Report;
 use crate::words::listed;
+use crate::workloads::mirror::{OPERATION_LOG, RECORD_LOG, blocks_at};
 use crate::world::Call;
 
 /// Ranges that a step lists.

@@ -22,15 +22,14 @@ mod write_log;
 use hedgerow_jepsen::check::Verdict;
 use hedgerow_protocol::{SERVICE_GROUP, SERVICE_HBLOCK, SERVICE_PEERS};
 
-pub(crate) use self::write_log::Record as LogRecord;
+use self::steps::{Step, Steps};
+use self::trail::Trail;
 use crate::oracles::anomaly::{Anomaly, seconds};
 use crate::oracles::linearizability;
 use crate::oracles::stuck::Job;
-use crate::scenario::{Plan, Report, Script, run_recorded};
+use crate::plan::{Plan, Script};
+use crate::run::{Report, run_recorded};
 use crate::world::{Call, CallLog};
-
-use steps::{Step, Steps};
-use trail::Trail;
 
 /// Steps that a story keeps at most: the most telling ones.
 const STEPS_MAX: usize = 300;

@@ -15,7 +15,7 @@ use super::steps::{Kind, Steps, Weight};
 use super::trail::Trail;
 use crate::oracles::anomaly::seconds;
 use crate::oracles::place;
-use crate::scenario::{BlockLocation, SECTOR_BYTES};
+use crate::plan::locations::{BlockLocation, SECTOR_BYTES};
 use crate::words::listed;
 
 /// A command in words, and what it does if it is applied.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::steps::{Kind, Steps, Weight};
 use super::surroundings::log;
 use crate::oracles::stuck::Job;
-use crate::scenario::Report;
+use crate::run::Report;
 use crate::world::TraceEvent;
 
 pub(super) fn tell(job: Job, report: &Report, steps: &mut Steps) {

@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use super::exchanges::What;
 use super::steps::{Kind, Steps, Weight};
 use super::trail::{Trail, find_name, writer_of};
-use crate::scenario::Report;
-use crate::timeline::{Span, faults_of};
+use crate::run::Report;
+use crate::spans::{Span, faults_of};
 use crate::world::{EventKind, NodeIndex, TraceEvent};
 
 /// Faults that can cost a node its memory or its stored bytes.

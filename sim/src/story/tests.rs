@@ -6,7 +6,9 @@ use hedgerow_env::{Scheme, Tuning};
 use hedgerow_jepsen::check::{BlockOp, Outcome};
 
 use super::*;
-use crate::scenario::{ClientOperation, Failure, Op, run_script};
+use crate::failure::Failure;
+use crate::plan::{ClientOperation, Op};
+use crate::run::run_script;
 use crate::world::{Crash, EventKind, FaultAction, NodeIndex, Recording, TaskLabel, TimedFault};
 
 /// A passing run of three nodes, each of which is a member.

@@ -13,7 +13,10 @@ use hedgerow_protocol::{Change, LOG_INDEX};
 use super::exchanges::{Blob, Exchange, What};
 use super::steps::{Kind, Steps, Weight};
 use crate::oracles::anomaly::{Access, Anomaly};
-use crate::scenario::{BlockLocation, ClientId, GARBAGE, Plan, Report, SECTOR_BYTES, block_name};
+use crate::plan::contents::GARBAGE;
+use crate::plan::locations::{BlockLocation, SECTOR_BYTES, block_name};
+use crate::plan::{ClientId, Plan};
+use crate::run::Report;
 use crate::words::listed;
 use crate::world::NodeIndex;
 

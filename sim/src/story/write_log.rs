@@ -1,82 +1,36 @@
 //! What the write log did with the write of a story: its record, drain or replay, and trim.
 //!
-//! Records are read as docs/format/write-log.md describes them. Those of an encrypted disk cannot
-//! be read, so their blobs are matched by node and time.
+//! The records of an encrypted disk cannot be read, so their blobs are matched by node and time.
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use hedgerow_env::{BlobName, ContainerId, ContainerIndex, Sequence};
 use hedgerow_jepsen::check::ZEROS;
-use hedgerow_protocol::{BlobHeader, LOG_INDEX, ShardCommand, ShardOutcome, StagingCommand};
+use hedgerow_protocol::{LOG_INDEX, ShardCommand, ShardOutcome, StagingCommand};
 
 use super::exchanges::{Blob, Exchange, What};
 use super::shard::commit_of;
 use super::steps::{Kind, Steps, Weight};
 use super::trail::{Trail, is_during, sent};
 use crate::oracles::anomaly::Access;
-use crate::scenario::{BlockLocation, SECTOR_BYTES};
+use crate::oracles::log_record::LogRecord;
+use crate::plan::locations::{BlockLocation, SECTOR_BYTES};
 
 const SECTOR: usize = SECTOR_BYTES as usize;
-/// Of a write in the index of a record.
-const ADDRESS_BYTES: usize = 20;
 const ESSENTIAL: (Kind, Weight) = (Kind::Shard, Weight::Essential);
 
-/// The contents of one log blob.
-#[derive(Default)]
-pub(crate) struct Record {
-    /// The container, the first sector and the data of each write.
-    pub(crate) writes: Vec<(ContainerIndex, u32, Bytes)>,
-    /// Each container is drained up to this log blob.
-    pub(crate) positions: Vec<(ContainerIndex, Sequence)>,
+fn record_of(blob: &Blob) -> Option<LogRecord> {
+    LogRecord::decode(&blob.header, &blob.payload)
 }
 
-impl Record {
-    fn of(blob: &Blob) -> Option<Self> {
-        Self::decode(&blob.header, &blob.payload)
-    }
-
-    /// `None` if it is encrypted.
-    pub(crate) fn decode(header: &BlobHeader, payload: &Bytes) -> Option<Self> {
-        let mut index = (header.key == 0).then(|| payload.clone())?;
-        let [version, writes, positions] = [(); 3].map(|()| index.try_get_u32_le().ok());
-        let previous = match version? {
-            1 => 0,
-            _ => index.try_get_u32_le().ok()? as usize,
-        };
-        let mut ranges = Vec::new();
-        for _ in 0..writes? {
-            let [container, first, sectors] = [(); 3].map(|()| index.try_get_u32_le().ok());
-            let _floor = index.try_get_u64_le().ok()?;
-            ranges.push((ContainerIndex(container?), first?, sectors? as usize));
-        }
-        let mut record = Self::default();
-        for _ in 0..positions? {
-            let container = ContainerIndex(index.try_get_u32_le().ok()?);
-            let sequence = Sequence(index.try_get_u64_le().ok()?);
-            record.positions.push((container, sequence));
-            if version? > 1 {
-                let _first_and_ceiling = index.try_get_u128_le().ok()?;
-            }
-        }
-        let mut at =
-            (payload.len() - index.len() + previous * ADDRESS_BYTES).next_multiple_of(SECTOR);
-        for (container, first, sectors) in ranges {
-            let data = payload.get(at..at + sectors * SECTOR)?;
-            at += data.len();
-            (record.writes).push((container, first, payload.slice_ref(data)));
-        }
-        Some(record)
-    }
-
-    /// Whether one of its writes puts `tag` into the block.
-    fn has(&self, location: &BlockLocation, tag: u64) -> bool {
-        let tag_in = |(container, first, data): &(ContainerIndex, u32, Bytes)| {
-            let sectors = u32::try_from(data.len() / SECTOR).ok()?;
-            let at = location.within(*first, sectors)? as usize * SECTOR;
-            let bytes = data.get(at..at + location.sectors as usize * SECTOR)?;
-            (*container == location.container).then(|| location.tag_of(bytes))
-        };
-        self.writes.iter().any(|write| tag_in(write) == Some(tag))
-    }
+/// Whether one of its writes puts `tag` into the block.
+fn has(record: &LogRecord, location: &BlockLocation, tag: u64) -> bool {
+    let tag_in = |(container, first, data): &(ContainerIndex, u32, Bytes)| {
+        let sectors = u32::try_from(data.len() / SECTOR).ok()?;
+        let at = location.within(*first, sectors)? as usize * SECTOR;
+        let bytes = data.get(at..at + location.sectors as usize * SECTOR)?;
+        (*container == location.container).then(|| location.tag_of(bytes))
+    };
+    record.writes.iter().any(|write| tag_in(write) == Some(tag))
 }
 
 /// The first blob of the log of the disk of `container` that has `write`.
@@ -91,9 +45,9 @@ pub(super) fn blob_of(
     let mut blobs = sent(exchanges).filter(|(exchange, blob)| {
         blob.header.name.container == log && exchange.began_ns >= write.record.began
     });
-    let (_, blob) = blobs.find(|(exchange, blob)| match Record::of(blob) {
+    let (_, blob) = blobs.find(|(exchange, blob)| match record_of(blob) {
         _ if write.tag == ZEROS => false,
-        Some(record) => record.has(location, write.tag),
+        Some(record) => has(&record, location, write.tag),
         None => is_during(exchange, write),
     })?;
     Some(blob.header.name)
@@ -153,7 +107,7 @@ fn tell_position(trail: &Trail<'_>, logged: BlobName, steps: &mut Steps) {
         };
         (name.container, name.writer) == (logged.container, logged.writer)
             && trail.during.contains(&exchange.began_ns)
-            && Record::of(blob).is_some_and(|record| record.positions.iter().any(covers))
+            && record_of(blob).is_some_and(|record| record.positions.iter().any(covers))
     };
     if let Some((exchange, blob)) = sent(trail.exchanges).find(says_drained) {
         let name = trail.blob(blob.header.name);

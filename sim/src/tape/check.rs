@@ -5,18 +5,18 @@ use std::collections::BTreeSet;
 
 use hedgerow_protocol::{FEATURE_LEVEL, OLDEST_SERVING_LEVEL};
 
-use crate::scenario::{
-    ClientId, ClientOperation, HALVES_MAX, JOURNAL_SEGMENT_PAGES, OTHER_DISKS_MAX, OperatorOp,
-    Plan, Release, Repair, Script,
+use super::TapeError;
+use crate::plan::large_io::JOURNAL_SEGMENT_PAGES;
+use crate::plan::{
+    ClientId, ClientOperation, HALVES_MAX, OTHER_DISKS_MAX, OperatorOp, Plan, Release, Repair,
+    Script,
 };
 use crate::world::{FaultAction, NodeIndex, Strike, event_named};
 
-use super::TapeError;
-
 /// Nodes at most; the largest cluster that is simulated.
 pub const NODES_MAX: u16 = 128;
-/// Storage pools of a node at most.
-pub(crate) const POOLS_MAX: u16 = 4;
+/// Storage pools of a node at most, as in production.
+pub(crate) const POOLS_MAX: u16 = 64;
 /// Clients of a node at most; their tags have eight bits for it.
 pub const CLIENTS_MAX: u32 = ClientId::FIRST_INITIATOR - 1;
 /// Blocks in use at most: each is read at the end.
@@ -244,7 +244,9 @@ fn check_operators(script: &Script) -> Result<(), TapeError> {
                 check_release(&place("deed.restart.release.level"), *release)?;
                 continue;
             }
-            OperatorOp::Configure(_) | OperatorOp::SetPolicy(_) => continue,
+            OperatorOp::Configure(_) | OperatorOp::SetPolicy(_) | OperatorOp::Empty { .. } => {
+                continue;
+            }
             OperatorOp::Maintenance { until_ns, .. } => {
                 let place = place("deed.maintenance.until_ns");
                 within(&place, *until_ns, 0, TIME_NS_MAX)?;

@@ -9,11 +9,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use crate::scenario::{Plan, SERVICE_SUCCESSES, Script};
-use crate::world::TimedFault;
-
 use super::layout::layout;
 use super::{Tape, Verdict, check};
+use crate::plan::{Plan, SERVICE_SUCCESSES, Script};
+use crate::world::TimedFault;
 
 /// What the envelope says.
 const FORMAT: &str = "hedgerow tape";

@@ -16,12 +16,13 @@ mod listing;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::scenario::{Failure, FailureKind, Report, Script};
+use crate::failure::{Failure, FailureKind};
+use crate::plan::Script;
+use crate::run::Report;
 
 pub use check::{BLOCKS_MAX, CLIENTS_MAX, NODES_MAX, OPERATIONS_MAX, PIECE_BYTES_MAX};
 pub(crate) use check::{POOLS_MAX, SAFETY_S_MAX, check};
 pub use format::TapeError;
-pub(crate) use listing::{action_words, strike_words};
 pub use listing::{describe, describe_struck};
 
 /// So many other seeds are tried where a tape no longer fails under its own. Of the twelve tapes of

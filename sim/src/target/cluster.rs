@@ -14,11 +14,13 @@ use hedgerow_jepsen_clients::{Clients, DISK, Ends, Operator};
 use hedgerow_net::{Rpc, admin};
 use hedgerow_protocol::{AdminReply, AdminRequest, DiskRecord};
 
-use crate::oracles;
-use crate::scenario::{Cluster, Failure, Plan, converge};
-use crate::world::{DiskFaults, LinkTally, NodeIndex, NodeStatus, Survival, World};
-
 use super::repeated::WrongClock;
+use crate::cluster::convergence::converge;
+use crate::cluster::{Cluster, copies};
+use crate::failure::Failure;
+use crate::oracles;
+use crate::plan::Plan;
+use crate::world::{DiskFaults, LinkTally, NodeIndex, NodeStatus, Survival, World};
 
 /// A store that is refused is refused within this time of the start.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(8);
@@ -245,7 +247,7 @@ impl SimCluster {
         match self.disk().await {
             Some(disk) => {
                 let patience = oracles::copies::PATIENCE;
-                oracles::copies::check(&self.world, &self.cluster, &[disk], 0, patience).await
+                copies::check(&self.world, &self.cluster, &[disk], 0, patience).await
             }
             None => Ok(()),
         }

@@ -7,10 +7,9 @@ use std::time::Duration;
 use hedgerow_env::{AbortOnDrop, Env};
 use hedgerow_jepsen::run::{Struck, TargetError, node_name};
 
-use crate::scenario::on_node;
-use crate::world::{Crash, NodeIndex, World};
-
 use super::cluster::SimCluster;
+use crate::view::asking::on_node;
+use crate::world::{Crash, NodeIndex, World};
 
 /// A clean stop that takes longer is a hang; the limit of the target `processes`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);

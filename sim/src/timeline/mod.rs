@@ -8,9 +8,6 @@
 //! the violating operations are those that the checker names.
 
 mod columns;
-mod faults;
-mod messages;
-mod spans;
 #[cfg(test)]
 mod tests;
 mod wide;
@@ -23,12 +20,11 @@ use hedgerow_jepsen::report::pack::Pack;
 use hedgerow_jepsen::report::page::Page;
 use serde_json::{Value, json};
 
-use crate::scenario::{Plan, Report, Script};
+use self::columns::{Budget, Recorded};
+use crate::plan::{Plan, Script};
+use crate::run::Report;
+use crate::spans::{Span, end_ns, faults_of};
 use crate::story::Story;
-
-use columns::{Budget, Recorded};
-pub use messages::describe;
-pub(crate) use spans::Span;
 
 /// A page can be mailed and opens at once.
 pub const PAGE_BYTES_MAX: usize = 5_000_000;
@@ -103,15 +99,6 @@ pub fn page_with_story(
         budget.cut(html.len());
     }
     html
-}
-
-/// The faults that struck, in the order of their starts.
-pub(crate) fn faults_of(report: &Report) -> Vec<Span> {
-    spans::spans(&report.applied, &report.stages, end_ns(report))
-}
-
-fn end_ns(report: &Report) -> u64 {
-    u64::try_from(report.virtual_time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// When the last operation of the witness ended.

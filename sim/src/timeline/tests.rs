@@ -5,7 +5,9 @@ use std::time::Duration;
 use hedgerow_jepsen::check::{BlockHistory, BlockOp, Outcome};
 
 use super::{PAGE_BYTES_MAX, Subject, page};
-use crate::scenario::{Failure, Plan, Report, Script};
+use crate::failure::Failure;
+use crate::plan::{Plan, Script};
+use crate::run::Report;
 use crate::world::{Crash, EventKind, FaultAction, NodeIndex, TimedFault, TraceEvent};
 
 const SECOND_NS: u64 = 1_000_000_000;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hedgerow_env::{BoxFuture, Env, OpenMode, Random, Stream, StreamKind, event};
-use hedgerow_sim::scenario::{Plan, Script, run_within};
+use hedgerow_sim::plan::{Plan, Script};
+use hedgerow_sim::run::run_within;
 use hedgerow_sim::world::{
     Crash, DiskFaults, FaultAction, LinkRules, NodeIndex, NodeSpec, Recording, TimedFault,
     TraceSummary, World, WorldConfig, run_in_world,

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use hedgerow_protocol::Policy;
 use hedgerow_sim::compare::{Comparison, compare};
-use hedgerow_sim::scenario::{Move, Plan, Report, Script, run_script};
+use hedgerow_sim::plan::{Move, Plan, Script};
+use hedgerow_sim::run::{Report, run_script};
 use hedgerow_sim::tape::Tape;
 use hedgerow_sim::world::{
     Crash, EventKind, FaultAction, LinkRules, NodeIndex, Recording, TimedFault, TraceEvent,

@@ -13,14 +13,20 @@ use crate::repository;
 use crate::run::expected;
 
 /// What decides the outcome of a seed; how it is shown, kept and shrunk does not.
-const SOURCES: [&str; 10] = [
+const SOURCES: [&str; 16] = [
     "core",
     "disk",
     "net",
     "gateways",
     "jepsen/src/check",
+    "sim/src/cluster",
+    "sim/src/faults",
+    "sim/src/operators",
     "sim/src/oracles",
-    "sim/src/scenario",
+    "sim/src/plan",
+    "sim/src/run",
+    "sim/src/view",
+    "sim/src/workloads",
     "sim/src/world",
     "Cargo.lock",
     "Cargo.toml",
@@ -204,7 +210,7 @@ mod tests {
         assert_eq!(one.changed(&other), ["core/b", "disk/d", "net/c"]);
         assert!(one.changed(&one).is_empty());
         assert!(is_source("core/env/src/lib.rs") && is_source("Cargo.lock"));
-        assert!(!is_source("sim/src/sweep.rs") && !is_source("core.md"));
+        assert!(!is_source("sim/cli/sweep.rs") && !is_source("core.md"));
     }
 
     #[test]

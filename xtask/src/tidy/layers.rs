@@ -58,6 +58,13 @@ const STACKS: &[Stack] = &[
             disks:Disks snapshots:Snapshots kms:Kms backups:Backups buckets:Buckets tenancy:Tenancy
             damage:Damage health:Health mirrors:Mirrors trash:Trash service:AdminService .",
     },
+    Stack {
+        folder: "sim/src/",
+        path: &[],
+        modules: "words sent world fault_words message_words failure plan view:ReadOnlyCluster
+            oracles cluster:Cluster faults workloads operators run tape coverage compare spans story
+            timeline shrink scenario_file measures from_test target .",
+    },
 ];
 
 /// A source file without its comments, strings and tests.
@@ -232,7 +239,11 @@ fn foreign_impls(sources: &[Source<'_>]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for source in sources {
         for (at, head, _) in source.blocks() {
-            if let Some(name) = extended(head).filter(|it| !types[source.module].contains(it)) {
+            // A type that a macro declares is in no list.
+            let is_foreign = |name: &&str| {
+                !types[source.module].contains(name) && types.values().any(|all| all.contains(name))
+            };
+            if let Some(name) = extended(head).filter(is_foreign) {
                 let text = format!("adds methods to {name}, which another module declares");
                 findings.push(source.finding(at, text));
             }

@@ -122,6 +122,10 @@ const RULES: &[Rule] = &[
         check: sources::seams,
     },
     Rule {
+        holds: "the simulator's oracles change nothing in its world",
+        check: sources::oracles,
+    },
+    Rule {
         holds: "assertions stay on in release builds",
         check: sources::assertions,
     },

@@ -168,6 +168,38 @@ pub(super) fn aliases(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
+/// The methods of the simulator's world that change nothing in it.
+const WORLD_READS: &str = "bytes_below disk_failed disk_hung env exposure find halted now_ns random
+    seed sleep spec";
+
+pub(super) fn oracles(tree: &Tree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (path, text) in tree.texts(".rs") {
+        if !path.starts_with("sim/src/oracles/") {
+            continue;
+        }
+        let code = code_only(text.split("#[cfg(test)]\nmod tests").next().unwrap_or(text));
+        for (at, word) in code.match_indices("world") {
+            let rest = code[at + word.len()..]
+                .trim_start_matches("()")
+                .trim_start();
+            let method = rest
+                .strip_prefix('.')
+                .and_then(|rest| identifiers(rest).next());
+            let is_read = |name: &&str| WORLD_READS.split_whitespace().any(|it| it == *name);
+            if let Some(name) = method.filter(|name| !is_read(name)) {
+                let text = format!("calls World::{name}: an oracle only reads the world");
+                findings.push(Finding::new(
+                    path,
+                    code[..at].matches('\n').count() + 1,
+                    text,
+                ));
+            }
+        }
+    }
+    findings
+}
+
 pub(super) fn opening(tree: &Tree) -> Vec<Finding> {
     let bare = tree
         .texts(".rs")
@@ -286,6 +318,17 @@ mod tests {
                 "net/src/old.rs:3: deprecated: move the callers, and delete the item",
             ]
         );
+    }
+
+    #[test]
+    fn an_oracle_reads_the_world_and_strikes_nothing() {
+        let text = "world.sleep(PAUSE);\ncluster.world()\n    .crash(node);\n";
+        let files = [
+            ("sim/src/oracles/a.rs", text),
+            ("sim/src/faults/a.rs", text),
+        ];
+        let refusal = "sim/src/oracles/a.rs:2: calls World::crash: an oracle only reads the world";
+        assert_eq!(found(oracles, &files), [refusal]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
-use hedgerow_jepsen::run::{Fault, Link, LinkRules, TestPlan, apart, node_name};
+use hedgerow_jepsen::run::{Fault, Link, LinkRules, NodeNames, TestPlan, apart};
 use serde::Deserialize;
 
 /// As many as a plan has.
@@ -183,6 +183,10 @@ impl FaultFile {
         self.nodes.iter().map(|node| node.name.as_str())
     }
 
+    pub(super) fn node_names(&self) -> NodeNames {
+        NodeNames(self.names().map(str::to_owned).collect())
+    }
+
     /// The steps that begin `fault`; `None` if commands cannot inject it.
     pub(super) fn steps(&self, fault: &Fault) -> Option<Vec<Step>> {
         let on = |action| {
@@ -322,14 +326,15 @@ impl FaultFile {
                 );
             }
             let [from, to] = [timed.at_ms, timed.until_ms].map(|ms| ms as f64 / 1000.0);
-            writeln!(text, "  {from:6.1} to {to:6.1} s  {}", timed.fault.text())?;
+            let fault = timed.fault.text(&self.node_names());
+            writeln!(text, "  {from:6.1} to {to:6.1} s  {fault}")?;
         }
         for step in self.log_steps() {
             used.insert((step.node, step.action), self.command(step)?);
         }
         for (node, number) in self.nodes.iter().zip(0..) {
             let (name, host) = (&node.name, node.host());
-            writeln!(text, "{} (NODE={name} HOST={host}):", node_name(number))?;
+            writeln!(text, "{name} (HOST={host}):")?;
             for ((_, action), command) in used.iter().filter(|(key, _)| key.0 == number) {
                 let command = command.replace('\n', "\n         ");
                 writeln!(text, "  {:<6} {command}", action.key())?;
@@ -373,7 +378,12 @@ mod tests {
         assert!(!listed.contains("(none"), "{listed}");
         assert_eq!(listed.matches("  logs   ssh").count(), 3, "{listed}");
         assert_eq!(listed.matches("  heal   ssh").count(), 3, "{listed}");
-        assert!(listed.contains("node-3 (NODE=node-3 HOST=10.0.0.3):"));
+        assert!(listed.contains("node-3 (HOST=10.0.0.3):"));
+        let renamed = listing(&EXAMPLE.replace("node-", "oak"), nemeses).unwrap();
+        assert!(
+            renamed.contains("kill -9 oak") && !renamed.contains("node-"),
+            "{renamed}"
+        );
         let own = format!("{EXAMPLE}commands.kill = 'power off'");
         assert_eq!(
             listing(&own, "kill").unwrap().matches("power off").count(),

@@ -12,7 +12,7 @@ use std::sync::Mutex;
 
 use anyhow::Context as _;
 use futures_util::future::{join_all, try_join_all};
-use hedgerow_jepsen::run::{Incident, node_name};
+use hedgerow_jepsen::run::Incident;
 
 use super::fault_file::Step;
 use super::nemesis::Nemesis;
@@ -28,7 +28,7 @@ pub(super) struct Logs {
     /// For each command that has run before the test, what it printed.
     earlier: Mutex<Vec<(Step, Lines)>>,
     /// The first crash in each node's collected log.
-    crashes: Mutex<BTreeMap<u16, String>>,
+    crashes: Mutex<BTreeMap<String, String>>,
 }
 
 impl Logs {
@@ -66,8 +66,8 @@ impl Logs {
     /// The panics and broken invariants in the collected logs, if those are Hedgerow's.
     pub(super) fn crashes(&self) -> Vec<Incident> {
         let crashes = self.crashes.lock().expect("no panic under this lock");
-        let incident = |(node, text): (&u16, &String)| Incident {
-            node: node_name(*node),
+        let incident = |(node, text): (&String, &String)| Incident {
+            node: node.clone(),
             text: format!("crashed, as its log says: {text}"),
             defect: true,
         };
@@ -76,18 +76,19 @@ impl Logs {
 
     async fn collect_one(&self, nemesis: &Nemesis, step: Step, old: Lines) -> anyhow::Result<()> {
         let log = self.fetch(nemesis, step).await?;
-        let path = self.folder.join(format!("{}.log", node_name(step.node)));
+        let name = nemesis.file.node_names().of(step.node);
+        let path = self.folder.join(file_name(&name));
         let crash = create(&path).and_then(|file| copy_new_lines(log, old, BufWriter::new(file)));
         if let Some(text) = crash.with_context(|| path.display().to_string())? {
             let mut crashes = self.crashes.lock().expect("no panic under this lock");
-            crashes.insert(step.node, text);
+            crashes.insert(name, text);
         }
         Ok(())
     }
 
     /// Runs the command. Its output goes to a file that is unlinked at once, and so is never left.
     async fn fetch(&self, nemesis: &Nemesis, step: Step) -> anyhow::Result<BufReader<File>> {
-        let path = self.folder.join(format!("{}.part", node_name(step.node)));
+        let path = self.folder.join(format!("{}.part", step.node));
         let mut file = (std::fs::create_dir_all(&self.folder))
             .and_then(|()| create(&path))
             .with_context(|| path.display().to_string())?;
@@ -95,6 +96,14 @@ impl Logs {
         nemesis.run(step, Some(file.try_clone()?.into())).await?;
         file.rewind()?;
         Ok(BufReader::new(file))
+    }
+}
+
+/// The file of a node's log. It stays in the folder, and is not the log of the commands.
+fn file_name(node: &str) -> String {
+    match node {
+        "commands" => "commands.node.log".to_owned(),
+        _ => format!("{}.log", node.replace('/', "_")),
     }
 }
 

@@ -7,7 +7,8 @@ use anyhow::{Context as _, anyhow, ensure};
 use hedgerow_env::{BoxFuture, Env, event};
 use hedgerow_jepsen::run::workload::WorkloadPlan;
 use hedgerow_jepsen::run::{
-    Client, Fault, Incident, Operation, ScanSettings, Struck, Target, TargetError, TestPlan,
+    Client, Fault, Incident, NodeNames, Operation, ScanSettings, Struck, Target, TargetError,
+    TestPlan,
 };
 use hedgerow_jepsen_clients::{
     Device, DeviceAccess, DeviceUrl, HOST_NQN_STEM, NfsExport, NvmeHosts, ShareClients,
@@ -230,6 +231,10 @@ fn failed(error: anyhow::Error) -> TargetError {
 }
 
 impl Target for Remote {
+    fn node_names(&self) -> NodeNames {
+        self.nemesis.file.node_names()
+    }
+
     fn name(&self) -> &'static str {
         match self.storage {
             Storage::Cluster(_) => "cluster",

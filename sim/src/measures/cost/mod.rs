@@ -18,7 +18,7 @@ pub use workloads::Workload;
 
 use super::Row;
 use super::bed::{self, Bed, figure};
-use crate::scenario::Plan;
+use crate::plan::Plan;
 use crate::world::WorldConfig;
 use crate::world::meter::{self, Counts, Polls};
 

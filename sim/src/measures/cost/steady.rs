@@ -18,7 +18,7 @@ use super::{BUSY_LABEL, Instructions, NODES};
 use crate::measures::Row;
 use crate::measures::bed::{self, Bed, figure};
 use crate::oracles::census::{ASK_TIMEOUT, Census};
-use crate::scenario::{Aged, DISK, Flash, Plan};
+use crate::plan::{Aged, DISK, Flash, Plan};
 use crate::world::meter::{self, Counts, Destination, Polls};
 use crate::world::{NBD_PORT, WorldConfig};
 

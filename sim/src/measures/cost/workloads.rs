@@ -12,7 +12,7 @@ use hedgerow_nbd::client::{self as nbd, Answer, Command};
 use hedgerow_nfs::client as nfs;
 
 use crate::measures::bed::Bed;
-use crate::scenario::DISK;
+use crate::plan::DISK;
 use crate::world::{NBD_PORT, NodeIndex};
 
 pub(super) const GATEWAY: NodeIndex = NodeIndex(0);

@@ -1,12 +1,11 @@
 //! Each edit leaves out what it says, and nothing else.
 
-use crate::scenario::{Addition, MixUp, Move, Plan};
-use crate::world::{
-    Crash, DiskCall, DiskCallId, DiskFault, DiskFaults, FaultAction, FaultNumber, LinkRules,
-    MessageFault, MessageId, TimedFault,
-};
-
 use super::*;
+use crate::plan::{Addition, MixUp, Plan};
+use crate::world::{
+    Crash, DiskCall, DiskCallId, DiskFault, DiskFaults, FaultNumber, LinkRules, MessageFault,
+    MessageId,
+};
 
 fn node(number: u16) -> NodeIndex {
     NodeIndex(number)

@@ -1,14 +1,15 @@
 //! The search against failures whose smallest script is known.
 
-use crate::scenario::{Abandonment, Class, ClientId, FailureKind, Op, Operations, Plan};
-use crate::world::{Crash, FaultAction, NodeIndex, TimedFault};
-
-use super::super::{Attempts, nodes};
 use super::*;
+use crate::failure::FailureKind;
+use crate::plan::{Abandonment, Class, ClientId, Op};
+use crate::shrink::{Attempts, nodes};
+use crate::workloads::Operations;
+use crate::world::{Crash, FaultAction, NodeIndex, TimedFault};
 
 /// A seed's plan with many faults, and the operations that five seconds of clients draw.
 fn script() -> Script {
-    let mut script = Script::from(Plan::draw(11));
+    let mut script = Script::from(crate::run::draw(11));
     let five: Vec<NodeIndex> = (0..5).map(NodeIndex).collect();
     nodes::keep(&mut script, &five);
     let mut plan = script.plan;
@@ -132,7 +133,7 @@ fn a_fault_and_an_operation_are_all_that_is_left() {
 
 #[test]
 fn a_failure_that_needs_a_large_write_keeps_one_and_a_journal_that_holds_it() {
-    let mut plan = Plan::draw_with(11, &[Class::LargeIo]);
+    let mut plan = crate::run::draw_with(11, &[Class::LargeIo]);
     // The most blocks that a large operation can have.
     (plan.policy.block_size, plan.hot_blocks) = (512, 8_000);
     let (node, client) = (NodeIndex(0), 1);

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::scenario::{ClientOperation, FailureKind, Move, Op};
+use super::*;
+use crate::failure::FailureKind;
+use crate::plan::{ClientOperation, Move, Op};
 use crate::world::{Crash, FaultAction, LinkRules, NodeIndex};
 
-use super::*;
-
 fn tape() -> Tape {
-    let mut plan = Plan::draw(7);
+    let mut plan = crate::run::draw(7);
     plan.additions.clear();
     plan.operators.clear();
     (plan.mix_up, plan.incidents) = (None, None);
@@ -66,7 +66,7 @@ fn every_seeds_plan_comes_back_as_it_was_written() {
     assert_eq!(Tape::parse(&tape.text()).expect("it is whole"), tape);
     for seed in 0..50 {
         let mut drawn = tape.clone();
-        drawn.script = Script::from(Plan::draw(seed));
+        drawn.script = Script::from(crate::run::draw(seed));
         assert_eq!(Tape::parse(&drawn.text()).expect("it is whole"), drawn);
     }
 }

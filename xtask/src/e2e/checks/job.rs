@@ -75,7 +75,7 @@ pub(super) fn device(folder: &Path, target: &str) -> anyhow::Result<()> {
     let test = start(folder, &mut command, "device")?;
     let on = || ["skewed", "a.slow", "b.slow"].map(|name| folder.join(name).exists());
     await_that(|| on() == [true; 3]).with_context(|| test.tail())?;
-    let log = std::fs::read_to_string(terminate(test, 2)?.join("logs/node-2.log"))?;
+    let log = std::fs::read_to_string(terminate(test, 2)?.join("logs/b.log"))?;
     ensure!(on() == [false; 3], "a fault is still on: {:?}", on());
     let report = std::fs::read_to_string(folder.join("reports/jepsen.xml"))?;
     ensure!(report.contains("was killed at the interrupt"), "{report}");
