@@ -94,7 +94,8 @@ impl<'a> Reader<'a> {
         let (word, after) = rest.split_at(rest.find(|it| !is_in_word(it)).unwrap_or(rest.len()));
         let is_name = word.starts_with(|it: char| it.is_ascii_uppercase())
             && word.contains(|it: char| it.is_ascii_lowercase())
-            && !matches!(before, '/' | '-' | '.');
+            && !matches!(before, '/' | '-' | '.')
+            && !["KiB", "MiB", "GiB", "TiB"].contains(&word);
         let bracket = ["(", " {"].into_iter().find(|it| after.starts_with(it));
         if let Some(bracket) = bracket.filter(|_| is_name) {
             let (opening, after) = rest.split_at(word.len() + bracket.len());
@@ -214,6 +215,7 @@ mod tests {
             "",
             "blob f1/d1/i0[4+2]:w2:q1 (write quorum 2, epoch 3), é\n  at 1.5 s ...",
             "Raft, NVMe, iSCSI, HBlock and an ETag: READ KEYS failed",
+            "64 pools need 2 GiB",
             "called `Option::unwrap()` on a `None` value",
             ", unbalanced) ] } \" (a, b",
         ] {

@@ -10,7 +10,7 @@
 
 use hedgerow_env::{Phase, Random};
 
-use super::kinds::{self, FaultKind, HARMLESS};
+use super::kinds::{self, HARMLESS, SingleFault};
 use super::nemesis::Numbers;
 use crate::cluster::Cluster;
 use crate::plan::{Addition, Class, Plan};
@@ -57,7 +57,7 @@ pub(crate) fn draw(random: &mut Random, plan: &mut Plan, wanted: &[Class]) {
                 let phase = JOINING[random.index(JOINING.len())];
                 let fault_kind = match HARMLESS[random.index(HARMLESS.len())] {
                     // A first start needs room for a store: without any it is right to refuse.
-                    FaultKind::FullDisk => FaultKind::SlowDisk,
+                    SingleFault::FullDisk => SingleFault::SlowDisk,
                     fault_kind => fault_kind,
                 };
                 let then = kinds::strike(random, ground, &mut numbers, (fault_kind, false), node);

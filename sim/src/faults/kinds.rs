@@ -15,7 +15,7 @@ const DELAYS_NS: [u64; 5] = [1, 1, 2_000, 50_000, 1_000_000];
 
 /// What comes when the phase does: together they are every kind of fault that the table has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FaultKind {
+pub(crate) enum SingleFault {
     Kill,
     PowerLoss,
     Pause,
@@ -41,32 +41,32 @@ pub(crate) enum FaultKind {
 }
 
 /// What damages no disk.
-pub(super) const HARMLESS: [FaultKind; 17] = [
-    FaultKind::Kill,
-    FaultKind::PowerLoss,
-    FaultKind::Pause,
-    FaultKind::Cut,
-    FaultKind::SlowLinks,
+pub(super) const HARMLESS: [SingleFault; 17] = [
+    SingleFault::Kill,
+    SingleFault::PowerLoss,
+    SingleFault::Pause,
+    SingleFault::Cut,
+    SingleFault::SlowLinks,
     // Four columns of the table.
-    FaultKind::BadLinks,
-    FaultKind::BadLinks,
-    FaultKind::BadLinks,
-    FaultKind::Reset,
-    FaultKind::HalfOpen,
-    FaultKind::SlowDisk,
-    FaultKind::StuckDisk,
-    FaultKind::FullDisk,
-    FaultKind::LostDisk,
-    FaultKind::WriteErrors,
-    FaultKind::ReadErrors,
-    FaultKind::Clock,
+    SingleFault::BadLinks,
+    SingleFault::BadLinks,
+    SingleFault::BadLinks,
+    SingleFault::Reset,
+    SingleFault::HalfOpen,
+    SingleFault::SlowDisk,
+    SingleFault::StuckDisk,
+    SingleFault::FullDisk,
+    SingleFault::LostDisk,
+    SingleFault::WriteErrors,
+    SingleFault::ReadErrors,
+    SingleFault::Clock,
 ];
 /// What may: a victim's.
-pub(super) const DAMAGING: [FaultKind; 4] = [
-    FaultKind::Rot,
-    FaultKind::LostBlobs,
-    FaultKind::LostJournal,
-    FaultKind::LostJournal,
+pub(super) const DAMAGING: [SingleFault; 4] = [
+    SingleFault::Rot,
+    SingleFault::LostBlobs,
+    SingleFault::LostJournal,
+    SingleFault::LostJournal,
 ];
 
 /// What a fault at `node` is, from the beginning of a phase on; `deep` has rot reach its journal.
@@ -74,7 +74,7 @@ pub(crate) fn strike(
     random: &mut Random,
     ground: Ground,
     numbers: &mut Numbers,
-    (fault_kind, deep): (FaultKind, bool),
+    (fault_kind, deep): (SingleFault, bool),
     node: NodeIndex,
 ) -> Vec<TimedFault> {
     let delay_ns = DELAYS_NS[random.index(DELAYS_NS.len())];
@@ -86,19 +86,19 @@ pub(crate) fn strike(
         .filter(|other| *other != node)
         .collect();
     let mut faults = match fault_kind {
-        FaultKind::Kill => vec![timed(at_ns, FaultAction::Crash(node, Crash::KILL))],
-        FaultKind::PowerLoss => vec![timed(at_ns, FaultAction::Crash(node, Crash::POWER))],
-        FaultKind::Pause => numbers
+        SingleFault::Kill => vec![timed(at_ns, FaultAction::Crash(node, Crash::KILL))],
+        SingleFault::PowerLoss => vec![timed(at_ns, FaultAction::Crash(node, Crash::POWER))],
+        SingleFault::Pause => numbers
             .standing(at_ns, until_ns, FaultAction::Pause(node))
             .to_vec(),
-        FaultKind::Cut | FaultKind::SlowLinks | FaultKind::BadLinks => {
+        SingleFault::Cut | SingleFault::SlowLinks | SingleFault::BadLinks => {
             let ops = link_ops(node, &others, link_rules(random, fault_kind)).into_iter();
             ops.flat_map(|op| numbers.standing(at_ns, until_ns, op))
                 .collect()
         }
-        FaultKind::Reset | FaultKind::HalfOpen => {
+        SingleFault::Reset | SingleFault::HalfOpen => {
             let broken = |other: &NodeIndex| match fault_kind {
-                FaultKind::Reset => FaultAction::BreakConnections(node, *other),
+                SingleFault::Reset => FaultAction::BreakConnections(node, *other),
                 _ => FaultAction::HalfOpen(node, *other),
             };
             others
@@ -106,7 +106,7 @@ pub(crate) fn strike(
                 .map(|other| timed(at_ns, broken(other)))
                 .collect()
         }
-        FaultKind::Clock => {
+        SingleFault::Clock => {
             let drift = i32::try_from(random.below(198_000)).expect("small") - 99_000;
             let step = i64::try_from(random.below(7_200_000)).expect("small") - 3_600_000;
             vec![
@@ -114,7 +114,7 @@ pub(crate) fn strike(
                 timed(at_ns, FaultAction::StepWall(node, step)),
             ]
         }
-        FaultKind::Rot => {
+        SingleFault::Rot => {
             let deep = deep && random.chance(1, 2);
             let area = [DiskArea::Extents, DiskArea::Journal][usize::from(deep)];
             let choice = random.bits();
@@ -127,11 +127,11 @@ pub(crate) fn strike(
     };
     let may_be_down = !matches!(
         fault_kind,
-        FaultKind::Pause
-            | FaultKind::Cut
-            | FaultKind::SlowLinks
-            | FaultKind::BadLinks
-            | FaultKind::Clock
+        SingleFault::Pause
+            | SingleFault::Cut
+            | SingleFault::SlowLinks
+            | SingleFault::BadLinks
+            | SingleFault::Clock
     );
     if may_be_down {
         faults.push(timed(until_ns + 1_000_000, FaultAction::Restart(node)));
@@ -148,10 +148,10 @@ fn link_ops(node: NodeIndex, others: &[NodeIndex], rules: LinkRules) -> Vec<Faul
         .collect()
 }
 
-fn link_rules(random: &mut Random, fault_kind: FaultKind) -> LinkRules {
+fn link_rules(random: &mut Random, fault_kind: SingleFault) -> LinkRules {
     match fault_kind {
-        FaultKind::Cut => [CUT, CLOGGED][random.index(2)],
-        FaultKind::SlowLinks => LinkRules {
+        SingleFault::Cut => [CUT, CLOGGED][random.index(2)],
+        SingleFault::SlowLinks => LinkRules {
             delay_ns: 40_000_000,
             jitter_ns: 10_000_000,
             ..LinkRules::default()
@@ -167,23 +167,23 @@ fn link_rules(random: &mut Random, fault_kind: FaultKind) -> LinkRules {
     }
 }
 
-fn disk_rules(fault_kind: FaultKind) -> DiskFaults {
+fn disk_rules(fault_kind: SingleFault) -> DiskFaults {
     let mut rules = DiskFaults::default();
     match fault_kind {
-        FaultKind::SlowDisk => rules.slow_factor = 50,
-        FaultKind::StuckDisk => rules.stuck = true,
-        FaultKind::FullDisk => rules.capacity_bytes = Some(1),
-        FaultKind::WriteErrors => {
+        SingleFault::SlowDisk => rules.slow_factor = 50,
+        SingleFault::StuckDisk => rules.stuck = true,
+        SingleFault::FullDisk => rules.capacity_bytes = Some(1),
+        SingleFault::WriteErrors => {
             rules.write_error_ppm = 500_000;
             rules.sync_error_ppm = 500_000;
         }
-        FaultKind::LostDisk => rules.lost = true,
-        FaultKind::ReadErrors => {
+        SingleFault::LostDisk => rules.lost = true,
+        SingleFault::ReadErrors => {
             rules.read_error_ppm = 200_000;
             rules.flip_on_read_ppm = 400_000;
             rules.area = DiskArea::Extents;
         }
-        FaultKind::LostBlobs => {
+        SingleFault::LostBlobs => {
             rules.phantom_write_ppm = 300_000;
             rules.misdirected_write_ppm = 300_000;
             rules.stale_read_ppm = 300_000;

@@ -13,7 +13,7 @@
 use hedgerow_env::{Phase, Random};
 
 use super::deep_damage::leave_alone;
-use super::kinds::{self, DAMAGING, FaultKind, HARMLESS};
+use super::kinds::{self, DAMAGING, HARMLESS, SingleFault};
 use super::nemesis::Numbers;
 use super::phases::Waiting;
 use crate::plan::{Class, OperatorAction, OperatorOp, Split};
@@ -206,12 +206,12 @@ impl Draw<'_> {
     }
 
     /// The fault, or a lighter one where the victim's fate is another.
-    fn as_fated(&mut self, fault_kind: FaultKind, victim: NodeIndex, at_ns: u64) -> FaultKind {
-        if fault_kind != FaultKind::LostJournal {
+    fn as_fated(&mut self, fault_kind: SingleFault, victim: NodeIndex, at_ns: u64) -> SingleFault {
+        if fault_kind != SingleFault::LostJournal {
             return fault_kind;
         }
         if self.fate != Fate::LosesWrites {
-            return FaultKind::LostBlobs;
+            return SingleFault::LostBlobs;
         }
         let before = self.aims.left_alone;
         let since_ns = before.map_or(at_ns, |(_, since_ns)| since_ns.min(at_ns));

@@ -331,3 +331,10 @@ fn a_bound_on_stalls_fails_a_run_that_passes_without_it() {
     let failure = run("stall_max = '2s'").unwrap_err();
     assert_eq!(failure.oracle, "stall", "{failure:?}");
 }
+
+#[test]
+fn a_node_with_the_most_drives_has_the_memory_for_them() {
+    let memory = |keys| plan(keys).tuning.unwrap().memory_bytes;
+    assert_eq!(memory("[cluster]; drives = 64"), 2 << 30);
+    assert_eq!(memory("[cluster]; drives = 2"), memory(""));
+}

@@ -33,6 +33,8 @@ const BLOCKS_AT_A_BORDER: u64 = 3;
 const CLIENTS_MAX: u32 = 8;
 /// Stalls are measured in steps of 50 ms.
 const STALL_MAX_MIN: Duration = Duration::from_millis(200);
+/// A node refuses to start with less memory for each pool.
+const POOL_MEMORY_BYTES: u64 = 32 << 20;
 const SHARDS_MAX: u32 = 16;
 /// The workloads of `also` make disks with several copies, and use several gateways.
 const EXTRA_NODES_MIN: u16 = 3;
@@ -55,6 +57,9 @@ pub(super) fn add_to(plan: &mut Plan, document: &Document) -> Result<(), Mistake
     plan.moves.sort_by_key(|one| one.at_ns);
     add_drains(plan, &document.drains)?;
     plan.use_production_tuning();
+    if let Some(tuning) = &mut plan.tuning {
+        tuning.memory_bytes = (tuning.memory_bytes).max(u64::from(plan.pools) * POOL_MEMORY_BYTES);
+    }
     Ok(())
 }
 

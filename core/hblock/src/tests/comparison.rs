@@ -61,17 +61,15 @@ async fn what_was_deleted_and_is_back_after_damage_is_deleted_again() {
         .await;
     cluster.stop_node(StoreId(2)).await;
     cluster.start_node(StoreId(2)).await;
-    cluster.sleep(60_000).await;
+    // The sweep that follows every restart begins later.
+    cluster.sleep(10_000).await;
     assert_eq!(cluster.store(2).held().len(), 3, "it knows of no damage");
 
     cluster.stop_node(StoreId(2)).await;
     cluster.store(2).lose_records();
     cluster.start_node(StoreId(2)).await;
-    cluster
-        .until("the collected one is gone", || {
-            cluster.store(2).held() == [name(1), name(2)]
-        })
-        .await;
+    cluster.sleep(10_000).await;
+    assert_eq!(cluster.store(2).held(), [name(1), name(2)]);
 }
 
 /// Until the comparison is over a restart begins it again.

@@ -67,7 +67,7 @@ const LARGE_BLOCK_BYTES: u32 = 65_536;
 const SMALL_JOURNAL: u64 = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum FaultKind {
+enum PowerFault {
     /// The power fails, at any time.
     Dark,
     /// The power fails at one disk call or another, three times.
@@ -91,14 +91,14 @@ enum FaultKind {
     Stall,
 }
 
-const FAULT_KINDS: [FaultKind; 7] = [
-    FaultKind::Stall,
-    FaultKind::Dark,
-    FaultKind::Compaction,
-    FaultKind::BetweenCalls,
-    FaultKind::BetweenCalls,
-    FaultKind::FailedSync,
-    FaultKind::TwoCrashes,
+const FAULT_KINDS: [PowerFault; 7] = [
+    PowerFault::Stall,
+    PowerFault::Dark,
+    PowerFault::Compaction,
+    PowerFault::BetweenCalls,
+    PowerFault::BetweenCalls,
+    PowerFault::FailedSync,
+    PowerFault::TwoCrashes,
 ];
 
 /// What a scenario is about.
@@ -107,17 +107,17 @@ enum Theme {
     /// One fault after the other, each another one.
     Mixed,
     /// The same one each time, on the same node.
-    Each(FaultKind),
+    Each(PowerFault),
 }
 
 /// What is torn in the midst, by how seldom a power loss hits what would matter.
-const TORN: [FaultKind; 6] = [
-    FaultKind::AtSeal,
-    FaultKind::AtSeal,
-    FaultKind::AtSeal,
-    FaultKind::AtWriteBack,
-    FaultKind::AtRecycling,
-    FaultKind::AtRecycling,
+const TORN: [PowerFault; 6] = [
+    PowerFault::AtSeal,
+    PowerFault::AtSeal,
+    PowerFault::AtSeal,
+    PowerFault::AtWriteBack,
+    PowerFault::AtRecycling,
+    PowerFault::AtRecycling,
 ];
 
 /// Draws such a scenario for one seed of eight, and gives it the time that it takes.
@@ -136,17 +136,17 @@ pub(crate) fn draw_torn(random: &mut Random, ground: &mut Ground) -> Option<Scen
 }
 
 /// A scenario of one fault, or of one kind of scenario or another.
-fn tell(random: &mut Random, ground: &mut Ground, each: Option<FaultKind>) -> Scenario {
+fn tell(random: &mut Random, ground: &mut Ground, each: Option<PowerFault>) -> Scenario {
     ground.safety = Duration::from_millis(SHORTEST_MS + random.below(LONGER_MS));
     let mut moves = Vec::new();
     let mut draw = Draw::new(random, *ground, &mut moves);
     let is_slow = draw.fail_power(each);
     // Small journals that small commits go round in sooner than their blobs fill an extent; large ones
     // whose frames differ in size.
-    let goes_round = draw.random.chance(1, 2) || each == Some(FaultKind::AtRecycling);
+    let goes_round = draw.random.chance(1, 2) || each == Some(PowerFault::AtRecycling);
     // What is lost is not soon overwritten, and of a whole segment something is read before it is.
     let hot_blocks = match each {
-        Some(FaultKind::AtSeal) => 450,
+        Some(PowerFault::AtSeal) => 450,
         _ => 48,
     };
     let work = Work {
@@ -157,7 +157,7 @@ fn tell(random: &mut Random, ground: &mut Ground, each: Option<FaultKind>) -> Sc
         pause: Some(HURRY),
         hot_blocks: Some(hot_blocks + draw.random.below(40)),
         block_size: match (goes_round, draw.random.chance(1, 2)) {
-            (true, _) if each == Some(FaultKind::AtRecycling) => Some(LARGE_BLOCK_BYTES),
+            (true, _) if each == Some(PowerFault::AtRecycling) => Some(LARGE_BLOCK_BYTES),
             (true, _) => Some(512),
             (false, true) => Some(LARGE_BLOCK_BYTES),
             (false, false) => None,
@@ -168,7 +168,7 @@ fn tell(random: &mut Random, ground: &mut Ground, each: Option<FaultKind>) -> Sc
     };
     let setting = Setting {
         // Whoever is struck is a member of some.
-        containers: (each == Some(FaultKind::AtSeal)).then_some(CONTAINERS),
+        containers: (each == Some(PowerFault::AtSeal)).then_some(CONTAINERS),
         ..Setting::default()
     };
     Scenario::of(draw, work, setting)
@@ -176,11 +176,11 @@ fn tell(random: &mut Random, ground: &mut Ground, each: Option<FaultKind>) -> Sc
 
 impl Draw<'_> {
     /// Answers whether disks are slow.
-    fn fail_power(&mut self, each: Option<FaultKind>) -> bool {
+    fn fail_power(&mut self, each: Option<PowerFault>) -> bool {
         let holder = self.settle();
         let theme = match each {
             Some(fault_kind) => Theme::Each(fault_kind),
-            None if self.random.chance(1, 4) => Theme::Each(FaultKind::AtStart),
+            None if self.random.chance(1, 4) => Theme::Each(PowerFault::AtStart),
             None => Theme::Mixed,
         };
         let (slow_factor, hesitation_ppm) = match theme {
@@ -199,7 +199,7 @@ impl Draw<'_> {
         }
         let mut at = SETTLED_NS + self.milliseconds(500, 2_000);
         let worn = self.beside(holder);
-        if theme == Theme::Each(FaultKind::AtStart) {
+        if theme == Theme::Each(PowerFault::AtStart) {
             at = self.wear(at, worn);
         }
         while at + ROUND_NS < self.end {
@@ -217,23 +217,23 @@ impl Draw<'_> {
     }
 
     /// Strikes; answers when the node has been started for good.
-    fn strike_power(&mut self, fault_kind: FaultKind, victim: NodeIndex, at: u64) -> u64 {
+    fn strike_power(&mut self, fault_kind: PowerFault, victim: NodeIndex, at: u64) -> u64 {
         let kept = match fault_kind {
             // Both copies of a superblock are torn only sector by sector.
-            FaultKind::AtStart | FaultKind::AtWriteBack => Some(Survival::Sectors),
+            PowerFault::AtStart | PowerFault::AtWriteBack => Some(Survival::Sectors),
             // A footer as a whole, and not what it speaks of.
-            FaultKind::AtSeal => Some(Survival::Suffix),
+            PowerFault::AtSeal => Some(Survival::Suffix),
             // The new name of a segment, and no frame that was under way.
-            FaultKind::AtRecycling => {
+            PowerFault::AtRecycling => {
                 Some([Survival::Nothing, Survival::Changes][self.random.index(2)])
             }
-            FaultKind::Compaction | FaultKind::Stall => Some(Survival::Nothing),
+            PowerFault::Compaction | PowerFault::Stall => Some(Survival::Nothing),
             _ if self.random.chance(1, 2) => Some(Survival::Nothing),
             // Any, drawn for each loss.
             _ => None,
         };
         let slow_factor = match fault_kind {
-            FaultKind::AtStart => START_SLOW_FACTOR,
+            PowerFault::AtStart => START_SLOW_FACTOR,
             _ => 0,
         };
         let forgets = DiskFaults {
@@ -242,20 +242,20 @@ impl Draw<'_> {
             ..DiskFaults::default()
         };
         let over = match fault_kind {
-            FaultKind::Dark => self.darken(at, victim),
-            FaultKind::FailedSync => self.fail_sync(at, victim),
-            FaultKind::TwoCrashes => {
+            PowerFault::Dark => self.darken(at, victim),
+            PowerFault::FailedSync => self.fail_sync(at, victim),
+            PowerFault::TwoCrashes => {
                 let back = at + self.milliseconds(1, 40);
                 self.down(at, back, victim, Crash::KILL);
                 self.darken(back + 200_000_000, victim)
             }
-            FaultKind::AtStart => self.crash_at_starts(at, victim),
-            FaultKind::AtSeal => self.crash_at_seal(at, victim),
-            FaultKind::AtWriteBack => self.crash_at_write_back(at, victim),
-            FaultKind::AtRecycling => self.crash_at_recycling(at, victim),
-            FaultKind::BetweenCalls => self.crash_at_calls(at, victim),
-            FaultKind::Compaction => self.crash_behind_compaction(at, victim),
-            FaultKind::Stall => self.stall(at, victim),
+            PowerFault::AtStart => self.crash_at_starts(at, victim),
+            PowerFault::AtSeal => self.crash_at_seal(at, victim),
+            PowerFault::AtWriteBack => self.crash_at_write_back(at, victim),
+            PowerFault::AtRecycling => self.crash_at_recycling(at, victim),
+            PowerFault::BetweenCalls => self.crash_at_calls(at, victim),
+            PowerFault::Compaction => self.crash_behind_compaction(at, victim),
+            PowerFault::Stall => self.stall(at, victim),
         };
         // What waits for a phase may come late.
         let until = match TORN.contains(&fault_kind) {
