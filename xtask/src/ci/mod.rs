@@ -128,7 +128,7 @@ pub(crate) struct Options {
     /// Also seeds 20 to 99, the long end-to-end tests, and the mutants that seeds and tapes kill
     #[arg(long, conflicts_with = "quick")]
     long: bool,
-    /// The commit from which the change counts [default: the upstream branch, or ten commits back]
+    /// The commit from which the change counts [default: the upstream branch, or three hours of commits back]
     #[arg(long, value_name = "COMMIT")]
     since: Option<String>,
     /// Leave this step out; may be repeated. `jepsen` is the fault tests among the process tests
